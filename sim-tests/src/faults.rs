@@ -168,7 +168,8 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     kind_names.chain(Failpoint::all().map(Failpoint::name))
 }
 
-/// The same for those that only runs with workers have.
+/// Returns the coverage names of the fault kinds and failpoints that only occur in runs with workers. A kind has no
+/// name of its own, so this generates one fault of each.
 pub(crate) fn names_of_workers() -> impl Iterator<Item = &'static str> {
     let mut draw = Draw { rng: SmallRng::seed_from_u64(0), nodes: 1 };
     let kinds = workers::KINDS.iter().map(move |kind| (kind.draw)(&mut draw).name());
@@ -182,7 +183,7 @@ pub(crate) struct Draw {
 }
 
 impl Draw {
-    /// The leader in about half of the cases.
+    /// Chooses a random server as the target of a fault. It is the leader in about half of the cases.
     fn target(&mut self) -> Target {
         match self.rng.random_range(0..4) {
             0 | 1 => Target::Leader,
@@ -235,7 +236,8 @@ struct Strike {
     visitor: Option<Place>,
 }
 
-/// Carries out a schedule. Dropped, it begins and ends no more faults.
+/// Starts each fault of a schedule at its time, and waits until all have ended. Dropping the future stops the schedule,
+/// but does not undo the faults that are under way.
 pub async fn carry_out(world: World, trace: Arc<Trace>, schedule: Vec<Planned>) {
     let start = Instant::now();
     let mut under_way = JoinSet::new();
@@ -246,7 +248,7 @@ pub async fn carry_out(world: World, trace: Arc<Trace>, schedule: Vec<Planned>) 
     under_way.join_all().await;
 }
 
-/// Records the start of a fault. The future carries it out. Each fault of a run needs a number of its own.
+/// Records the start of a fault, and returns the future that carries it out. `number` must be unique within the run.
 pub(crate) fn begin(
     world: &World,
     trace: &Arc<Trace>,
@@ -377,7 +379,7 @@ impl Strike {
         capstan_model::probes::reached(step);
     }
 
-    /// Applies rules for as long as the fault lasts, and for `longer`.
+    /// Applies network rules for the duration of the fault plus `longer`.
     async fn during(&self, rules: Vec<Rule>, longer: Duration) {
         let net = &self.world.machines.net;
         net.begin(self.number, rules);

@@ -185,7 +185,8 @@ pub(crate) struct Guardian {
 }
 
 impl Guardian {
-    /// Returns a guardian without a node, and the machine's control.
+    /// Creates a guardian that no node is connected to yet, and the handle with which the simulator controls its
+    /// machine.
     pub(crate) fn new(post: Post) -> (Self, Watch) {
         let (sender, letters) = mpsc::unbounded_channel();
         let has_power = Arc::new(AtomicBool::new(true));
@@ -412,7 +413,8 @@ impl Guardian {
         }
     }
 
-    /// Whether the next incarnation may begin: no process runs that it cannot continue.
+    /// Whether an incarnation waits to begin, and may do so. It must wait until all earlier processes that it cannot
+    /// continue have ended.
     fn may_begin(&self) -> bool {
         if self.begins.is_none() {
             return false;

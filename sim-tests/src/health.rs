@@ -7,7 +7,8 @@ use crate::run::Report;
 /// The most terms that may begin in a minute of virtual time.
 const TERMS_PER_MINUTE_MAX: u64 = 4;
 
-/// Judges a run without faults. Each violation is a sentence and an observation.
+/// Checks that a run without faults knew the outcome of every write and had few elections. Returns each violated
+/// property with what was observed.
 pub(crate) fn check(report: &Report) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     if report.unknown > 0 {

@@ -132,7 +132,8 @@ pub(crate) fn of_any_run() -> Vec<Box<dyn Invariant>> {
     of_nodes().into_iter().chain(deadlines::all()).chain(of_log()).collect()
 }
 
-/// Those that rely on the names and arguments that the random loads use. Scenarios use others.
+/// Returns the invariants that rely on the names and arguments of the random loads. They do not apply to scenarios,
+/// which use other names.
 pub(crate) fn of_loads() -> Vec<Box<dyn Invariant>> {
     let of_others: Vec<Box<dyn Invariant>> = vec![
         Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
@@ -144,8 +145,8 @@ pub(crate) fn of_loads() -> Vec<Box<dyn Invariant>> {
     of_others.into_iter().chain(releases::all()).collect()
 }
 
-/// The invariants for a cluster that was made of another one. Many others compare with the calls, the nodes
-/// and the clocks of the old cluster, or need a log without gaps.
+/// Returns the invariants that hold for a restored or recovered cluster. The others are left out, because they compare
+/// with the calls, nodes and clocks of the old cluster, or need a log without gaps.
 pub(crate) fn of_new_cluster() -> Vec<Box<dyn Invariant>> {
     let of_nodes: Vec<Box<dyn Invariant>> = vec![
         Box::<election_safety::ElectionSafety>::default(),

@@ -38,13 +38,13 @@ struct Replayed {
 }
 
 impl Ledger {
-    /// Takes a step of a node. Returns the effects of an entry that no node has applied before. Fails if a
-    /// node applied another entry at this index, if an index was skipped, or if an entry changed other rows
-    /// than elsewhere.
+    /// Replays or checks the entry that a node applies. Returns the entry's effects if no node has applied it before.
+    /// Fails if another node applied a different entry at this index or changed different rows, or if an index was
+    /// skipped.
     pub(crate) fn heed(&mut self, step: &StorageChange<'_>) -> Result<Option<Committed>, Broken> {
         match *step {
-            // Index 0 is the first membership, with which every node starts.
             _ if self.is_broken => Ok(None),
+            // Index 0 is the first membership, with which every node starts.
             StorageChange::Applying { at, content } if at.index > 0 => self.replay_if_new(at, content),
             StorageChange::Applied { index, rows } if index > 0 => {
                 self.compare_rows(index, rows).map(|()| None)
@@ -92,8 +92,8 @@ impl Ledger {
         Ok(Some(Committed::new(at.term, &commands, applied, before, self.state.clone())))
     }
 
-    /// Continues the log of another cluster, whose last state was `before`, with the entry that makes a new
-    /// cluster of it. Returns its effects.
+    /// Creates the ledger of a restored or recovered cluster. Applies `entry`, which begins the new cluster, to
+    /// `before`, the last state of the old one. Also returns the effects of that entry.
     pub(crate) fn of_new_cluster(
         before: State,
         at: Position,
@@ -114,7 +114,7 @@ impl Ledger {
         })
     }
 
-    /// Compares the rows that a node has changed.
+    /// Fails if a node has changed other rows for the entry at `index` than the replay did.
     fn compare_rows(&self, index: u64, rows: &[RowChange]) -> Result<(), Broken> {
         match self.entries.get(&index) {
             Some(known) if known.rows != hash(rows) => {

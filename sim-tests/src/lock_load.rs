@@ -97,6 +97,7 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     client.shared.calls.write(&mut client.rng, &call, &Bearer::Everybody).await;
 }
 
+/// Starts the same pipeline three times in a row, so that later runs supersede earlier ones in the given `mode`.
 async fn supersede(client: &mut PipelineClient, mode: &str) {
     let path = format!("superseding-{mode}.yaml");
     let run = json!({ "spec": path, "files": [{ "path": path, "text": SUPERSEDING.replace("MODE", mode) }] });

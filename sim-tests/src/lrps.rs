@@ -110,7 +110,7 @@ impl CellLoad {
         Capacity { memory_mb: self.memory_mb, disk_mb: self.disk_mb, containers: self.containers }
     }
 
-    /// The root file systems of a cell. Every second cell has one more.
+    /// Returns the root file systems that a cell provides. Only cells with an even number have `rare`.
     pub(crate) fn rootfs(&self, node: Place) -> RootfsProviders {
         let preloaded =
             if node.is_multiple_of(2) { vec!["sim".into(), "rare".into()] } else { vec!["sim".into()] };

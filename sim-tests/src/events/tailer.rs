@@ -186,9 +186,10 @@ impl Tailer {
         let Frame::Event { id, name, data } = frame else { return };
         self.tell_oracle(node, Step::Told { id, name: &name, data: &data });
         let oracle = &self.tailers.oracle;
-        let (told, is_installed) = oracle.with_event_log(|log| (log.behind(id), log.is_installed(node, id)));
-        sometimes!("a stream has an event that came with a snapshot", is_installed);
-        self.tailers.places.borrow_mut()[self.number].told = told;
+        let (next_number, is_from_snapshot) =
+            oracle.with_event_log(|log| (log.behind(id), log.is_installed(node, id)));
+        sometimes!("a stream has an event that came with a snapshot", is_from_snapshot);
+        self.tailers.places.borrow_mut()[self.number].told = next_number;
         self.last = Some(id);
         self.node = Some(node);
         self.remembered.push(id);

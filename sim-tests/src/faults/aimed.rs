@@ -80,7 +80,7 @@ pub(super) fn stops(draw: &mut Draw) -> Fault {
 }
 
 impl AimedFault {
-    /// Ends with the healing at the latest.
+    /// Carries out the fault. It may wait for its rare state until the run heals all faults.
     pub(super) async fn carry_out(self, strike: Strike) {
         match self {
             Self::AtRarePlace { skips, delay_ms, then } => {
@@ -159,7 +159,7 @@ fn rare_indexes(state: &State) -> Vec<String> {
             group.instance.as_ref().is_some_and(|actual| actual.phase == InstancePhase::Crashed);
         has_crashed || group.evacuating.is_some() || state.lrps.stranded(key).is_some()
     };
-    // The checks of the ingress rely on it that no client kills a proxy.
+    // The ingress invariants assume that no client kills a proxy.
     let rare = state.lrps.groups().filter(is_rare).filter(|(key, _)| key.guid.as_str() != PROXY);
     rare.map(|(key, _)| format!("/v1/actual_lrps/{}/index/{}", key.guid, key.index)).collect()
 }

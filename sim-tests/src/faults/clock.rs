@@ -71,6 +71,8 @@ impl ClockFault {
 }
 
 impl Strike {
+    /// Runs a node's clock at `rate` thousandths of real time, for longer than the fault lasts, so that a lease can
+    /// expire meanwhile.
     async fn drift(&self, target: Target, rate: u32) {
         let node = self.resolve(target);
         self.world.machines.set_clock_rate(node, rate);

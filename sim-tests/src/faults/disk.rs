@@ -235,8 +235,8 @@ impl Strike {
         }
     }
 
-    /// Whether a fault may damage the data of a node: it is sound so far, and sound nodes remain a majority.
-    /// While members change, the next majority is unknown.
+    /// Whether a fault may damage the data of a node. Its data must be undamaged so far, and the undamaged nodes must
+    /// remain a majority. During a membership change, nothing may be damaged, because the next majority is unknown.
     fn may_damage(&self, node: Place) -> bool {
         if self.world.are_members_changing() {
             return false;
@@ -264,8 +264,8 @@ impl Strike {
         self.world.boot(node);
     }
 
-    /// Starts a node on an empty directory. The others must not count it as the old node. So this hits only
-    /// nodes that all others know. In half of the cases an operator puts the old key back.
+    /// Kills a node and restarts it on an empty directory, to test that the others do not take it for the old node.
+    /// That only works if all others know the old node. In half of the cases, the node gets its old key back.
     fn wipe(&self, target: Target) {
         let node = self.resolve(target);
         let is_known = self.others(node).all(|other| self.known_boot_count(other, node).is_some());

@@ -65,7 +65,7 @@ struct Layer {
 
 impl Layer {
     fn new(swarm: &Swarm) -> Self {
-        // The other layers of the plan begin with the seed itself.
+        // The seed is inverted to get other random numbers than the rest of the plan, which uses the seed itself.
         let draw = Draw { rng: SmallRng::seed_from_u64(!swarm.seed), nodes: swarm.nodes };
         Self { draw, time: swarm.time, planned: Vec::new() }
     }
@@ -95,7 +95,7 @@ impl Layer {
     }
 }
 
-/// One machine is down, hangs or is partitioned, while the rest of the cluster works.
+/// Generates a fault that kills, powers off, pauses or isolates one machine, usually a worker.
 fn outage(draw: &mut Draw) -> Fault {
     let is_worker = draw.rng.random_bool(0.7);
     let target = if is_worker { Target::Worker(draw.rng.random_range(0..3)) } else { draw.target() };

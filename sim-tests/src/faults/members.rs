@@ -198,7 +198,7 @@ impl Strike {
         machines.strike(node, Loss::Process);
     }
 
-    /// Whether the operator has named its address to another node.
+    /// Whether some node is configured with this node's address as a seed.
     fn is_seed(&self, node: Place) -> bool {
         let machines = &self.world.machines;
         let address = machines.machine(node).setup().endpoint.address.to_string();
@@ -272,12 +272,13 @@ impl Strike {
         cut(Channel::Raft).chain(cut(Channel::Snapshot)).collect()
     }
 
-    /// Keeps one of the first learners behind while the votes of both would be due.
+    /// Withholds log entries from one of the first two learners for the time `behind`, during which both would
+    /// otherwise become voters.
     async fn delay_first_votes(&self, behind: Duration) {
         let learner = self.newest_learner(FIRST_LEARNERS).await;
         self.record_step(learner, "a new node receives no entries before its vote");
         let work = async {
-            // Clients may all wait for this node. Without new entries it would not be behind.
+            // The learner only falls behind if the log grows, and all clients may be blocked on this node.
             tokio::time::sleep(WORK_AFTER).await;
             operator::start_work_on_all_nodes(&self.world).await;
         };

@@ -83,7 +83,8 @@ impl Moment {
         planned
     }
 
-    /// Its faults, and the longest pause between two of them in milliseconds.
+    /// Returns the fault generators for this moment, and the longest pause between two faults in milliseconds. A
+    /// generator that is listed several times is chosen more often.
     fn kinds(self) -> (&'static [Kind], u64) {
         match self {
             Self::Claim => (&[claiming, claiming, claiming, killed_runner], 4_000),
@@ -240,7 +241,7 @@ const SNAPSHOT: &[&str] = &[
     "purge: done",
 ];
 
-/// Strikes a node at one of these places, when it passes for the first time or soon after.
+/// Generates a fault that crashes a node at one of the failpoints in `places`, after sparing up to five passes.
 fn strike(draw: &mut Draw, places: &[&str]) -> Fault {
     let place = staged::one_of(draw, places);
     let spares = draw.rng.random_range(0..6);
@@ -300,6 +301,8 @@ fn muted(draw: &mut Draw) -> Fault {
     Fault::Guided(GuidedFault::MuteUntilLost(draw.target(), over_ms))
 }
 
+/// Generates a fault that mutes a follower until about the time when it is declared lost. The others then receive its
+/// messages again, but it does not learn of its loss.
 fn heard_unknowing(draw: &mut Draw) -> Fault {
     let over_ms = draw.rng.random_range(-300..1_500);
     let target = Target::Follower(draw.rng.random_range(0..draw.nodes));

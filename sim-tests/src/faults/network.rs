@@ -215,7 +215,8 @@ impl Strike {
         self.others(node).flat_map(|other| [Rule::Cut(node, other), Rule::Cut(other, node)]).collect()
     }
 
-    /// A rule for the way from one node to another; none if they are the same.
+    /// Returns a network rule for the traffic from one node to another. Returns no rule if both targets are the same
+    /// node.
     pub(super) fn one_way_rule(&self, from: Target, to: Target, rule: fn(Place, Place) -> Rule) -> Vec<Rule> {
         let from = self.resolve(from);
         let to = self.resolve(to);

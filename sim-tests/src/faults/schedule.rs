@@ -93,7 +93,8 @@ impl Density {
         }
     }
 
-    /// Returns the kinds of which a schedule surely has one, and the weight of that one. Each other family has weight 1.
+    /// Returns the fault kinds of which every schedule of this style includes one, and the weight of the included kind.
+    /// Each other family of faults has the weight 1.
     fn preferred(self) -> (Vec<&'static Kind>, usize) {
         match self {
             Self::Crowded => (Vec::new(), 0),

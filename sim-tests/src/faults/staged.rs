@@ -288,10 +288,11 @@ impl Strike {
         self.others(node).map(|other| Rule::CutChannel(other, node, channel)).collect()
     }
 
-    /// Cuts a leader off until another one leads. Meanwhile new entries are only in its own log.
+    /// Isolates a leader for long enough that another node is elected. Meanwhile it gets a write, which reaches only
+    /// its own log.
     async fn depose(&self, leader: Place) {
         let timing = self.world.timing();
-        // All clients may be waiting for other nodes.
+        // The fault sends its own write, because all clients may be waiting for other nodes.
         let strike = self.clone();
         drop(tokio::task::spawn_local(async move { strike.write_and_read(leader, &[]).await }));
         self.with_rules_for(self.isolate(leader), 3 * timing.election_max + self.lasts / 4).await;
@@ -358,7 +359,7 @@ impl Strike {
         }
     }
 
-    /// Kills a node and starts it again. Strikes the first node that passes a place then.
+    /// Kills a node and restarts it. Then crashes the first node that reaches the failpoint `place`.
     async fn restart_and_strike_at(&self, target: Target, place: Failpoint, blow: Blow) {
         let node = self.resolve(target);
         self.world.machines.strike(node, Loss::Process);
@@ -366,7 +367,7 @@ impl Strike {
         self.ambush(place, None, blow).await;
     }
 
-    /// Waits at a failpoint, for one node or for the first that passes.
+    /// Arms the failpoint `place` for a while, so that `blow` crashes `node` there, or any node if `node` is `None`.
     async fn ambush(&self, place: Failpoint, node: Option<Place>, blow: Blow) {
         self.lay(place, node, 0, blow);
         tokio::time::sleep(EFFECT_TIMEOUT).await;

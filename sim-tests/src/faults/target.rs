@@ -18,7 +18,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// The node that this is now.
+    /// Returns the node that this target currently refers to. If there is no leader, the first node stands in for it.
     pub(super) fn resolve(self, world: &World) -> Place {
         let nodes: Vec<Place> = world.machines.net.nodes().collect();
         let leader = world.machines.leader().filter(|leader| nodes.contains(leader));

@@ -78,7 +78,7 @@ fn random_worker(draw: &mut Draw) -> u64 {
     draw.rng.random_range(0..8)
 }
 
-/// A fault that servers have too, at a worker.
+/// Generates a process, clock, network or operator fault for a random worker, or a crash at a failpoint.
 pub(super) fn random_machine_fault(draw: &mut Draw) -> Fault {
     let target = Target::Worker(random_worker(draw));
     let ms = draw.log_uniform(1e3, 2e4) as u64;
@@ -174,7 +174,8 @@ impl Drop for RaisedAlarm {
 }
 
 impl Strike {
-    /// Keeps entries from a server while all workers reconnect. Then leaves it as the only one that they reach.
+    /// Withholds log entries from the server `laggard` while the workers are forced to reconnect several times. Then
+    /// cuts the workers off from all other servers.
     async fn steer_workers_to_laggard(&self, laggard: Place, workers: &[Place]) {
         let lagging = self.cut_channel_to(laggard, Channel::Raft);
         let net = &self.world.machines.net;

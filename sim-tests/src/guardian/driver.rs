@@ -129,7 +129,8 @@ impl SimDrivers {
         Ok(())
     }
 
-    /// Creates the driver of a unit. A kept unit gets its ports back, and a new one leases some.
+    /// Creates the driver of an instance or a task. One that the guardian has kept over a restart gets its host ports
+    /// back, and a new one leases free ports.
     fn driver(
         &self,
         unit: Unit,
@@ -297,6 +298,7 @@ impl Drivers for SimDrivers {
 }
 
 impl SimDriver {
+    /// Describes a process's user, directory, environment, mounts and secrets as strings, for the invariants to check.
     fn options(&self, process: &Process) -> Arc<[String]> {
         let mut options = vec![format!("user={} dir={}", process.user, process.dir)];
         options.extend(process.env.iter().map(env_assignment).chain(self.contents.options.clone()));
@@ -329,7 +331,7 @@ impl Driver for SimDriver {
     }
 
     fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, DriverError>> {
-        // An instance that has had a process has its image.
+        // If the instance has already started a process, its image has been pulled.
         if self.last_number.load(Ordering::Relaxed) > 0 {
             return ready(Ok(None)).boxed();
         }

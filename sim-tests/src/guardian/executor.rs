@@ -189,10 +189,11 @@ impl Executor for SimExecutor {
     }
 
     fn workspace(&self, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
-        let (made, paths) = &mut *self.reports.workspaces();
+        let (created_count, paths) = &mut *self.reports.workspaces();
         let path = paths.entry(request).or_insert_with(|| {
-            *made += 1;
-            format!("/workspaces/{}-{made}", self.line.incarnation_no)
+            // The counter keeps a path from being used again.
+            *created_count += 1;
+            format!("/workspaces/{}-{created_count}", self.line.incarnation_no)
         });
         ready(Ok(path.clone())).boxed()
     }

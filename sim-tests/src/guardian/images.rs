@@ -84,7 +84,7 @@ impl SimRegistry {
     }
 }
 
-/// The image that a try of a `build` step leaves.
+/// Returns the id and the files of the simulated image that a try of a `build` step produces.
 pub(super) fn built(key: TryKey) -> (ImageId, ImageFiles) {
     let files = crate::blob_load::images::files(&key.request.to_string(), 0);
     let manifest = files("manifest.json").and_then(|file| file.read_range(0..file.size()?));

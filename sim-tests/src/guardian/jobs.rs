@@ -192,11 +192,13 @@ impl Child {
         self.kill_at.map_or(self.ends_at, |at| at.min(self.ends_at))
     }
 
-    pub(super) fn kill(&mut self, cut: KillReason, dies: Instant) {
-        self.cut = self.cut.max(Some(cut));
+    /// Simulates SIGKILL: the process ends at `dies_at`, unless it ends earlier anyway.
+    pub(super) fn kill(&mut self, reason: KillReason, dies_at: Instant) {
+        // If there are several reasons, the strongest one is reported.
+        self.cut = self.cut.max(Some(reason));
         self.kill_at = None;
-        if dies < self.ends_at {
-            self.ends_at = dies;
+        if dies_at < self.ends_at {
+            self.ends_at = dies_at;
             self.end = End::Signalled(SIGKILL);
         }
     }

@@ -242,12 +242,12 @@ impl Units {
 
     /// Signals a process, if it still runs.
     fn signal(&mut self, rng: &mut SmallRng, process: (u128, ProcessNo), signal: Signal) {
-        let dies = Instant::now() + rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
+        let dies_at = Instant::now() + rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
         let Some(child) = self.children.get_mut(&process) else { return };
         match signal {
             Signal::Terminate if child.ignores_sigterm => sometimes!("an instance ignores SIGTERM"),
-            Signal::Terminate => child.die(dies, SIGTERM, EndedBy::Cell),
-            Signal::Kill => child.die(dies, SIGKILL, EndedBy::Cell),
+            Signal::Terminate => child.die(dies_at, SIGTERM, EndedBy::Cell),
+            Signal::Kill => child.die(dies_at, SIGKILL, EndedBy::Cell),
         }
     }
 
@@ -258,7 +258,8 @@ impl Units {
         times.any(|times| times.contains(&now))
     }
 
-    /// Returns the time since the first such call for this step; zero if the unit is not open.
+    /// Returns the time since this function was first called for this step of the unit `guid`. Returns zero if the unit
+    /// is not open.
     fn since(&mut self, guid: u128, step: u64) -> Duration {
         let Some(open) = self.open.get_mut(&guid) else { return Duration::ZERO };
         let first_asked = open.asked.entry(step).or_insert_with(Instant::now);
@@ -293,7 +294,7 @@ impl Units {
         }
     }
 
-    /// Delays all ends, because the machine hung.
+    /// Postpones the end of every process by the time for which the machine hung.
     pub(super) fn delay_ends(&mut self, by: Duration) {
         for child in self.children.values_mut() {
             child.ends_at += by;
@@ -323,9 +324,11 @@ impl Units {
 }
 
 impl Child {
-    fn die(&mut self, dies: Instant, signal: i32, by: EndedBy) {
-        if dies < self.ends_at {
-            self.ends_at = dies;
+    /// Makes the process end by `signal` at `dies_at`, unless it ends earlier anyway. The exit status is 128 plus the
+    /// signal, as in a shell.
+    fn die(&mut self, dies_at: Instant, signal: i32, by: EndedBy) {
+        if dies_at < self.ends_at {
+            self.ends_at = dies_at;
             self.by = by;
             self.end = ProcessEnd::Exited { status: 128 + signal, out_of_memory: false, held: Vec::new() };
         }

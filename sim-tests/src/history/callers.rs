@@ -191,7 +191,8 @@ impl Callers {
         })
     }
 
-    /// The roles that count for the objects of a project, or for those of none.
+    /// Returns the roles that apply to an object of the project `owner`. A scoped role `ROLE@PROJECT` counts as `ROLE`
+    /// in its own project, and not at all elsewhere. Other roles apply everywhere.
     fn effective_roles(&self, owner: Option<&str>, roles: &[Arc<str>]) -> Vec<Arc<str>> {
         let counted = |role: &Arc<str>| match role.split_once('@') {
             Some((local, project)) if self.projects.contains_key(project) => {
@@ -224,11 +225,12 @@ impl Callers {
         Ok(CommandOutput::Done)
     }
 
-    /// The roles of a caller; `None` if the cluster does not know it.
-    fn roles(&self, credential: Credential, at: Timestamp) -> Option<&[Arc<str>]> {
+    /// Returns the roles of a caller at the time `now`, or `None` if the credential is not valid then.
+    fn roles(&self, credential: Credential, now: Timestamp) -> Option<&[Arc<str>]> {
         match credential {
             Credential::Token(id) => {
-                let is_known = |bearer: &&Bearer| !bearer.is_over(at) && bearer.opens_until.is_none();
+                // Only a sign-in code has `opens_until`, and a code permits no calls.
+                let is_known = |bearer: &&Bearer| !bearer.is_over(now) && bearer.opens_until.is_none();
                 let bearer = self.tokens.get(&id).filter(is_known);
                 bearer.map(|bearer| bearer.roles.as_slice())
             }
@@ -406,6 +408,7 @@ impl Callers {
         Ok(CommandOutput::Done)
     }
 
+    /// Whether a token that never expires has one of `admin_roles`. The token `without` does not count.
     fn has_lasting_admin(&self, without: Option<TokenId>, admin_roles: &[Arc<str>]) -> bool {
         let lasting =
             self.tokens.iter().filter(|(id, bearer)| Some(**id) != without && bearer.ends.is_none());
@@ -457,8 +460,8 @@ impl Callers {
     }
 }
 
-/// Whether an attempt may act for its release or its restore; `None` if that changes within the entry. The callers of the simulated
-/// releases have all rights.
+/// Whether `attempt` is the current attempt of a release or a restore, and so may act for it. Returns `None` if that
+/// changes within the entry. Rights are not checked, because the callers of simulated releases have all rights.
 pub(crate) fn may_attempt(committed: &Committed, attempt: u128) -> Option<bool> {
     let is_current = |state: &State| {
         let has_restore = state.backups.job_of(attempt).is_some_and(|job| job.restore.is_some());

@@ -142,7 +142,9 @@ impl<'a> Search<'a> {
         if step.is_only_way { self.operations.len() } else { step.number + 1 }
     }
 
-    /// The next operation: one that does not change the register, or the first possible one from `from` on.
+    /// Chooses the next operation for the linear order, among the candidates numbered `from` or higher. On the first
+    /// attempt (`from` is 0), it prefers an operation that leaves the register unchanged. Placing that one early rules
+    /// out no order, so the search needs no alternative to it.
     fn next(&self, done: &Done, register: Register, from: usize) -> Option<Step> {
         let leaves_register_unchanged = |(_, after): &(usize, Register)| *after == register;
         if from == 0
@@ -259,6 +261,7 @@ impl Done {
         self.bits[number / 64] & 1 << (number % 64) != 0
     }
 
+    /// Marks an operation as done, and advances `first` to the first operation that is not done.
     fn insert(&mut self, number: usize) {
         self.bits[number / 64] |= 1 << (number % 64);
         while self.first < self.count && self.contains(self.first) {

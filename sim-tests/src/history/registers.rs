@@ -290,7 +290,7 @@ fn is_denial(reply: &Reply) -> bool {
     matches!(reply, Err(Rejection::NotAuthenticated(_) | Rejection::Denied(_)))
 }
 
-/// Refused for now, as when other specs are current. The node or its caller tries again under the same key.
+/// Whether a reply is a temporary rejection, after which the node or its caller retries with the same idempotency key.
 fn is_retried_under_same_key(reply: &Reply) -> bool {
     matches!(
         reply,
@@ -301,7 +301,7 @@ fn is_retried_under_same_key(reply: &Reply) -> bool {
     )
 }
 
-/// Refused before it was executed, or undone as a whole.
+/// Whether a reply shows that the command had no effect: it was rejected before its execution, or rolled back.
 fn is_not_executed(reply: &Reply) -> bool {
     matches!(
         reply,

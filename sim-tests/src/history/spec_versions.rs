@@ -171,7 +171,8 @@ impl SpecVersions {
     }
 }
 
-/// Fails if a file of a project lacks its schedule, once the triggers of the current specs are declared.
+/// Checks that each spec file of a project (path `//PROJECT/NAME.yaml`) has its trigger `PROJECT-NAME/schedule`. Checks
+/// nothing until the triggers of the current specs are declared.
 fn projects_keep_their_schedules(state: &State) -> Result<(), String> {
     let declared = state.specs.current().filter(|version| state.triggers.specs() == Some(version.id));
     let Some(version) = declared else { return Ok(()) };

@@ -50,11 +50,13 @@ impl Invariant for AssignmentsAreTrue {
     }
 }
 
-/// Names the wrong instances, or else all differences.
+/// Describes how an assignment differs from the expected one: by its extra and missing instances if there are any, and
+/// otherwise by all changes that it lacks.
 fn describe_errors(assignment: &Assignment, expected: &Assignment) -> String {
     let only_in = |one: &Assignment, other: &Assignment, verb: &str| -> Vec<String> {
         let only = one.instances.iter().filter(|(guid, _)| !other.instances.contains_key(*guid));
-        only.map(|(guid, it)| format!("it {verb} instance {} of {}", short_guid(*guid), it.key)).collect()
+        only.map(|(guid, instance)| format!("it {verb} instance {} of {}", short_guid(*guid), instance.key))
+            .collect()
     };
     let mut errors = only_in(assignment, expected, "still has");
     errors.extend(only_in(expected, assignment, "lacks"));

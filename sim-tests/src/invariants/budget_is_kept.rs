@@ -26,12 +26,15 @@ impl Invariant for BudgetIsKept {
         let Some(budget) = committed.after.budget().filter(|budget| budget.bytes < u64::MAX) else {
             return Ok(());
         };
+        // The largest budget so far counts, because lowering the budget deletes nothing.
         self.bytes_max = self.bytes_max.max(budget.bytes);
         let bytes: usize = committed.after.variables.iter().map(|(_, variable)| variable.value.len()).sum();
         judged();
+        // The variables may exceed the budget by one value.
         if bytes.saturating_sub(VALUE_BYTES_MAX) as u64 > self.bytes_max {
             return Err(format!("index {} has {bytes} bytes of variables, and {budget:?}", committed.index));
         }
+        // A full state must still accept deletions.
         let refused = committed.commands.iter().find(|(command, reply)| {
             matches!((command, reply), (Command::DeleteVariable { .. }, Err(Rejection::StateFull(_))))
         });

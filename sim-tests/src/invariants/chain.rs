@@ -21,8 +21,8 @@ pub(super) struct Link {
 }
 
 impl Chain {
-    /// Takes a step of a node's log. Fails if an entry has other bytes or another predecessor than in another
-    /// log, or if its index or term cannot follow.
+    /// Records a change of a node's log. Fails if an entry has other bytes or another predecessor than in another
+    /// node's log, or if its index or term cannot follow those of the previous entry.
     pub(super) fn record_change(&mut self, node: u64, step: &StorageChange<'_>) -> Result<(), String> {
         match step {
             StorageChange::LogOpened { purged, rows, .. } => {

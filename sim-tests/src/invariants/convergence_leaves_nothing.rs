@@ -81,7 +81,8 @@ fn has_converged(committed: &Committed) -> bool {
         .any(|(command, reply)| matches!(command, Command::Lrp(LrpCommand::Converge { .. })) && reply.is_ok())
 }
 
-/// Judges the cells that were drained before the entry, because the entry itself may have drained another.
+/// Fails if a convergence leaves an instance on a drained cell. Checks only the cells that were drained before the
+/// entry, because the entry may drain another cell after its convergence.
 fn check_drained_cells(committed: &Committed) -> Result<(), String> {
     for (key, guid) in on_drained(&committed.before) {
         judged();

@@ -129,7 +129,7 @@ impl EndsFireOnce {
         Ok(())
     }
 
-    /// The triggers that name a subject.
+    /// Returns the names of the `after` triggers whose subject is `KIND/NAME` or `KIND/*`.
     fn triggers_naming(&self, kind: &str, name: &str) -> Vec<Arc<str>> {
         let follows = |trigger: &Trigger| {
             let TriggerSource::After { subject, .. } = &trigger.when else { return false };
@@ -142,7 +142,8 @@ impl EndsFireOnce {
             .collect()
     }
 
-    /// Notes that each trigger which waits for this end owes a start, unless it is paused or among the `earlier` ones.
+    /// Records that the subject `kind/name` has ended in `state`: each `after` trigger that waits for this must start a
+    /// request. Paused triggers and those listed in `earlier` are exempt.
     fn record_owed_starts(
         &mut self,
         (kind, name): (&str, &str),

@@ -98,8 +98,9 @@ impl HealthyInstancesStay {
         Ok(())
     }
 
-    /// Whether the cell of an index has pulled the next image. Returns `None` unless a healthy instance makes way for an
-    /// untried image with the same volumes.
+    /// Returns whether the cell of an instance has pulled the image of the wanted version. Returns `None` if it need
+    /// not pull before it stops the instance. It must do so only if the instance is serving and has volumes, and the
+    /// wanted version is untried, uses an image, and has the same volumes.
     fn has_pulled(&self, Committed { before, after, .. }: &Committed, key: &ActualKey) -> Option<bool> {
         let old = before
             .lrps
@@ -148,9 +149,10 @@ fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualReco
     is_killed || is_retired || is_updated || must_leave_node
 }
 
-/// Whether its index has a healthy record again, or another instance has got its place beside its data or its address.
+/// Whether the instance `actual` is replaced. That is so if its index has a running instance again, if a successor was
+/// placed beside its local data, or if another index got its address.
 fn is_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
-    let has_data = actual.bindings.as_ref().is_some_and(|it| it.has_local_data());
+    let has_data = actual.bindings.as_ref().is_some_and(|bindings| bindings.has_local_data());
     let replaces = |next: &ActualRecord| {
         let is_placed_beside_data = has_data && next.instance().is_some();
         next.is_running() || is_placed_beside_data

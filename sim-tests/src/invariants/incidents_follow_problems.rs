@@ -217,7 +217,7 @@ fn is_open(state: &State, name: &str) -> bool {
     state.triggers.incidents().any(|(open, _)| **open == *name)
 }
 
-/// The problems that are not absent, by name.
+/// Returns the problems that the state shows, by name (`lrp/GUID` or `node/NAME`), each with how certain it is.
 fn problems(state: &State) -> BTreeMap<String, Evidence> {
     let mut found = BTreeMap::new();
     for desired in state.lrps.all_desired() {
@@ -235,7 +235,7 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
     }
     let is_held = |node| state.triggers.alerts_held_until(node, state.log_time()).is_some();
     if state.records().any(|record| is_held(record.incarnation.node)) {
-        // The scenarios check which problems a drain holds back.
+        // While a drain suppresses alerts, no problem is certain. The scenarios check which ones it suppresses.
         for evidence in found.values_mut() {
             *evidence = Evidence::Possible;
         }

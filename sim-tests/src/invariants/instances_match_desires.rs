@@ -101,7 +101,8 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
     running.into_iter().next().map(|(key, runs)| format!("{key} runs as {runs:?} and is not recorded"))
 }
 
-/// Whether a cell has room for this index. Adds up the resources itself.
+/// Whether a reachable, undrained cell could run this instance. Adds up the used resources here, instead of relying on
+/// the totals of the model.
 pub(super) fn has_room(state: &State, key: &ActualKey) -> bool {
     let Some(actual) = state.lrps.group(key).and_then(|group| group.instance.as_ref()) else { return false };
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };

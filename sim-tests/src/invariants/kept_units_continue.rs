@@ -76,14 +76,15 @@ impl KeptUnitsContinue {
     }
 }
 
-/// Whether these events end the wait for a node. Only the next convergence replaces its instances and tasks.
-fn ends_wait_for(events: &[Event], on: NodeId) -> bool {
-    events
-        .iter()
-        .any(|event| matches!(event, Event::Lrp(LrpEvent::Restarted { node, now: None }) if *node == on))
+/// Whether these events end the cluster's wait for a restarting node. Its instances and tasks are only replaced by the
+/// next convergence.
+fn ends_wait_for(events: &[Event], restarting_node: NodeId) -> bool {
+    events.iter().any(|event| {
+        matches!(event, Event::Lrp(LrpEvent::Restarted { node, now: None }) if *node == restarting_node)
+    })
 }
 
-/// The incarnation that has an instance or a task.
+/// Returns the incarnation on which the state places an instance or a running task.
 fn cell_of(state: &State, unit: &Unit) -> Option<Incarnation> {
     match unit {
         Unit::Instance { key, instance } => {

@@ -46,6 +46,7 @@ impl Invariant for LastCopiesAreKept {
             Observation::UnitStarted { process } => {
                 let has_health_checks = process.is_check || process.listens;
                 if has_health_checks && let Unit::Instance { instance, .. } = &process.unit {
+                    // Starts the count at zero, which marks the instance as one with health checks.
                     self.successes_of(instance);
                 }
                 Ok(())
@@ -158,7 +159,8 @@ impl LastCopiesAreKept {
     }
 }
 
-/// Whether a cell was unreachable when it ended. It may have become unreachable in this entry, or reachable again.
+/// Whether a cell that this entry removes was unreachable at the time. The entry's last change of the cell decides, or
+/// else the state before the entry.
 fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
     let last = committed.events.iter().rev().find_map(|event| match event {
         Event::Lrp(LrpEvent::CellChanged(now)) if now.incarnation == cell => Some(&**now),
@@ -184,7 +186,7 @@ fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Op
     state.lrps.group(key)?.records().map(|(_, actual)| &**actual).find(has_same_guid)
 }
 
-/// Whether another copy was healthy before these events of an entry, which end it.
+/// Whether one of `events` changes or removes a healthy copy of the index `key`, other than the instance `gone`.
 fn ends_other_healthy_copy(events: &[Event], key: &ActualKey, gone: InstanceKey) -> bool {
     events.iter().any(|event| match event {
         Event::Lrp(

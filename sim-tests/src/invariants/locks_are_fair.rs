@@ -101,7 +101,8 @@ impl fmt::Display for Queue {
 }
 
 impl Queue {
-    /// Whether it has no holder, although its first waiter with a machine could run.
+    /// Whether the lock has no holder, although its first waiter could run at once. Waiters that no machine can host
+    /// are skipped.
     fn is_idle(&self, state: &State) -> bool {
         let why_no_host = |(.., request, job_try): &Turn| {
             let live = state.requests.get(request)?;
@@ -109,10 +110,10 @@ impl Queue {
             let place = live.chain().place(job)?;
             state.why_no_host(live.awaited_host(place)?)
         };
-        let mut matched = self.waiters.iter().filter(|(turn, _)| why_no_host(turn).is_none());
+        let mut hostable_waiters = self.waiters.iter().filter(|(turn, _)| why_no_host(turn).is_none());
         state.allows(versions::V5)
             && self.holders.is_empty()
-            && matched.next().is_some_and(|(_, is_able)| *is_able)
+            && hostable_waiters.next().is_some_and(|(_, can_run)| *can_run)
     }
 
     /// Fails if the queue has too many holders, leaves a place free that a waiter could use, or has admitted a new
@@ -216,8 +217,8 @@ fn queues(state: &State) -> Queues {
     queues
 }
 
-/// Whether the owner or the host of a job is available, and has a free slot. A job without a host waits for the
-/// auction.
+/// Whether `runner`, the owner or the host of a job, is available and has a free slot. Returns false for `None`,
+/// because such a job still waits for the auction.
 fn has_slot(state: &State, runner: Option<Incarnation>) -> bool {
     let occupies_slot = |live: &LiveRequest, job: JobPlace| {
         live.job_at(job).phase.runs()

@@ -175,7 +175,7 @@ impl Log {
         }
     }
 
-    /// Vote, purged, first and last entry, for a message.
+    /// Summarizes the log for an error message: the vote, the last purged position, and the first and last index.
     fn ends(&self) -> (Option<Ballot>, Option<Position>, Option<u64>, Option<u64>) {
         let first = self.entries.keys().next();
         let last = self.entries.keys().next_back();

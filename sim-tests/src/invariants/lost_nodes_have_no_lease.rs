@@ -40,7 +40,7 @@ impl Invariant for LostNodesHaveNoLease {
             }
             Observation::Committed(committed) => committed.events.iter().try_for_each(|event| {
                 let Event::NodeLost { incarnation } = event else { return Ok(()) };
-                // The removal of a drained node need not wait, because that has no work and gets none.
+                // A drained node may be removed before its lease expires, because it has no work and gets none.
                 if !committed.after.is_gone(incarnation.node) {
                     self.lost.insert(*incarnation);
                 }

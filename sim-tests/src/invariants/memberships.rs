@@ -28,7 +28,8 @@ impl Memberships {
         &self.committed.voters
     }
 
-    /// Takes an observation. If it commits a configuration, returns the one before and the new one.
+    /// Tracks the membership entries in the logs. If the observation commits one, returns the previous and the new
+    /// membership.
     pub(crate) fn heed(&mut self, observation: &Observation<'_>) -> Option<(Membership, Membership)> {
         match observation {
             Observation::Stepped { step: StorageChange::Appended(rows), .. } => {

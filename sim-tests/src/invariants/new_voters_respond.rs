@@ -55,6 +55,7 @@ impl Invariant for NewVotersRespond {
     }
 }
 
+/// Fails unless a majority of the `next` voters has recently sent a message. The leader itself always counts.
 fn check_majority_responds(
     leader: Place,
     next: &BTreeSet<Place>,

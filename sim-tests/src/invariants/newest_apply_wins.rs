@@ -67,7 +67,7 @@ impl NewestApplyWins {
     }
 }
 
-/// The LRP that this command leads to another version.
+/// Returns the LRP whose target version this command changes, if any.
 fn retargeted_lrp(command: &LrpCommand) -> Option<&ProcessGuid> {
     match command {
         LrpCommand::Apply(apply) => Some(&apply.guid),
@@ -130,7 +130,7 @@ fn changes_are_explained(committed: &Committed, named: &BTreeSet<&ProcessGuid>) 
     Ok(())
 }
 
-/// The versions to which an LRP returns in this entry, because another one has failed.
+/// Yields one item for each update of the LRP that fails in this entry: the version that it rolls back to, if any.
 fn revert_targets<'a>(
     committed: &'a Committed,
     guid: &'a ProcessGuid,

@@ -26,13 +26,13 @@ impl Invariant for SoundState {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         if let Observation::Committed(committed) = observation {
-            // An undrained node starts its waiting jobs in this entry, or perhaps never. Other events may
-            // hide that before the next check.
+            // The check is slow, so it runs only after entries that may let waiting jobs start: an undrain, or one that
+            // may free memory. If such jobs fail to start, later events could hide that from the next periodic check.
             let undrains = |(command, _): &(_, _)| matches!(command, Command::UndrainNode { .. });
             let is_undrained = committed.commands.iter().any(undrains);
-            let may_free =
+            let may_free_memory =
                 committed.events.iter().any(|event| matches!(event, Event::Lrp(_) | Event::Task(_)));
-            let is_due = is_undrained || (may_free && awaits_memory(&committed.after));
+            let is_due = is_undrained || (may_free_memory && awaits_memory(&committed.after));
             if !is_due {
                 return Ok(());
             }

@@ -99,8 +99,8 @@ impl StepsGetTheirResources {
     }
 }
 
-/// Returns the node and the resources of each running step. Reads the steps themselves, and neither their demands nor
-/// an index.
+/// Returns the node and the resources of each running step. Takes them from the steps themselves, so that the check
+/// does not rely on the model's demands or indexes.
 fn running_steps(state: &State) -> impl Iterator<Item = (NodeId, &StepResources)> {
     state.requests.iter().filter(|live| live.policy.frame.is_some()).flat_map(|live| {
         let jobs = live.chain().places().filter(|job| live.job_at(*job).phase.runs());

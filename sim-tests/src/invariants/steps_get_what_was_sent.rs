@@ -41,7 +41,8 @@ impl Invariant for StepsGetWhatWasSent {
 }
 
 impl StepsGetWhatWasSent {
-    /// Whether the host of the try has a guardian service. `steps_get_their_resources.rs` judges that choice.
+    /// Whether a process runs on a host whose guardian is a service, and so outlives the node.
+    /// `steps_get_their_resources.rs` checks that such a host was chosen when needed.
     fn is_on_service(&self, process: &Process) -> bool {
         let key = process.key;
         let host = self
@@ -56,6 +57,8 @@ impl StepsGetWhatWasSent {
     }
 }
 
+/// Fails if the value `found` differs from the expected one, which the client has put in the environment variable
+/// `variable` of the step. Checks nothing if that variable is not set.
 fn compare(process: &Process, variable: &str, found: &str) -> Result<(), String> {
     let Some(sent) = process.given.env.get(variable) else { return Ok(()) };
     judged();

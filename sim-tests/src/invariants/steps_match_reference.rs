@@ -175,6 +175,8 @@ impl StepsMatchReference {
 }
 
 impl Run {
+    /// Returns the record for a retry of this run, which inherits its artifacts. The retry counts as disturbed if this
+    /// run was, or if one of the artifacts is gone.
     fn retry(&self, state: &State) -> Self {
         let is_disturbed =
             self.is_disturbed || self.artifacts.iter().any(|blob| state.blobs.get(*blob).is_none());
@@ -216,7 +218,8 @@ impl Run {
     }
 }
 
-/// Whether the machine of a workspace will not return to it.
+/// Whether a workspace is lost for good: its node is gone or stops without a restart, or its incarnation ends and the
+/// guardian does not keep workspaces.
 fn is_lost(host: &Host, state: &State) -> bool {
     state.record(host.incarnation.node).is_none_or(|record| {
         let stops = record.leaving && record.guardian.is_none_or(|guardian| !guardian.restarts);

@@ -118,17 +118,18 @@ impl StepsSeeTheirInputs {
     /// Returns the last tries of a step in a request or its nearest ancestor, each with whether it ran to completion.
     fn last_tries(&self, request: RequestId, name: &str) -> Vec<(Try, bool)> {
         let parent = |request: &RequestId| Some(self.claims.policy(*request).parent?.request);
-        let mut around = std::iter::successors(Some(request), parent);
-        around.find_map(|request| self.tries_in(request, name)).unwrap_or_default()
+        let mut self_and_ancestors = std::iter::successors(Some(request), parent);
+        self_and_ancestors.find_map(|request| self.tries_in(request, name)).unwrap_or_default()
     }
 
     /// The last tries of a step, in the order of its items; `None` if the step is not in this request.
     fn tries_in(&self, request: RequestId, name: &str) -> Option<Vec<(Try, bool)>> {
         let frame = self.claims.policy(request).frame.as_ref()?;
-        let at = frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
+        let step_position =
+            frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
         let (first, count) = match &frame.shape {
             FrameShape::Each { items, .. } => (0, items.len()),
-            _ => (at, 1),
+            _ => (step_position, 1),
         };
         let jobs = (1..).map(JobPlace).skip(first).take(count);
         Some(jobs.flat_map(|job| self.tries_of(request, job, name)).collect())

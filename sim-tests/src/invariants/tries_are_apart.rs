@@ -27,8 +27,10 @@ impl Invariant for TriesAreApart {
             Observation::ProcessStarted { process } => {
                 let TryKey { request, job, .. } = process.key;
                 let has_reliable_lease = |process: &Process| !excused(self.lease_faults.may_affect(process));
-                let mut others =
-                    self.running.values().filter(|it| (it.key.request, it.key.job) == (request, job));
+                let mut others = self
+                    .running
+                    .values()
+                    .filter(|other| (other.key.request, other.key.job) == (request, job));
                 if has_reliable_lease(process)
                     && let Some(other) = others.find(|other| has_reliable_lease(other))
                 {

@@ -160,12 +160,13 @@ impl UnitsStartClaimed {
         Err(format!("{process} belongs to a node at index {applied}, and was given out as {given:?}"))
     }
 
+    /// Counts an ended process off each of its host ports, and frees a port when its last process has ended.
     fn give_ports_back(&mut self, process: &UnitProcess) {
         for port in &process.ports {
             let key = (process.node, *port);
-            if let Some((_, processes)) = self.ports.get_mut(&key) {
-                *processes -= 1;
-                if *processes == 0 {
+            if let Some((_, process_count)) = self.ports.get_mut(&key) {
+                *process_count -= 1;
+                if *process_count == 0 {
                     self.ports.remove(&key);
                 }
             }

@@ -57,8 +57,8 @@ impl Invariant for UpdatesKeepCopies {
     }
 }
 
-/// The update of an LRP, if its wanted version stays the same during the entry. Otherwise the order of the
-/// commands would matter.
+/// Returns the rollout of an LRP, if its wanted version stays the same throughout the entry. Other entries are not
+/// checked, because the result would depend on the order of their commands.
 fn steady_rollout<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollout> {
     let wanted = committed.before.lrps.rollout(guid.as_str())?.wanted;
     let mut changes = committed.events.iter().filter_map(|event| match event {
@@ -99,7 +99,7 @@ fn is_in_progress(state: &State, rollout: &Rollout, group: &Group) -> bool {
     is_replaced && old.stopping().is_none() && !is_drained
 }
 
-/// The mistake if an update replaces an instance that has the wanted version.
+/// Checks an instance that an update replaces. Returns a violation if it already has the wanted version.
 fn wrongly_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady_rollout(committed, &key.guid)?;
     if actual.version != rollout.wanted {
@@ -108,7 +108,8 @@ fn wrongly_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecor
     Some(format!("an instance of the wanted version {} is replaced", rollout.wanted))
 }
 
-/// Judges an index that gets another version. A copy that has it already must continue instead.
+/// Checks an index whose record changes to another version. Returns a violation if an old copy of the wanted version
+/// still runs there, because the update must keep that copy instead of starting a new one.
 fn check_version_change(committed: &Committed, key: &ActualKey, new: &ActualRecord) -> Option<String> {
     let rollout = steady_rollout(committed, &key.guid)?;
     let copy = committed.after.lrps.group(key)?.evacuating.as_ref()?;
@@ -169,8 +170,8 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     None
 }
 
-/// Whether the cell of a record is there, and not drained, before and after the entry, and the entry neither
-/// relabels it nor moves instances.
+/// Whether the instance has no reason to move in this entry: its cell is present and undrained both before and after
+/// it, and the entry neither relabels the node nor rebalances instances.
 fn is_undisturbed(committed: &Committed, actual: &ActualRecord) -> bool {
     let Some(instance) = actual.instance() else { return true };
     let states = [&committed.before, &committed.after];

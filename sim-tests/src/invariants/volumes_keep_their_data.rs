@@ -129,7 +129,7 @@ fn check_dropped_records(committed: &Committed) -> Result<(), String> {
     Ok(())
 }
 
-/// A volume whose cell has yet to delete or transfer it, and could.
+/// Returns a volume that still waits for its deletion or transfer, although a reachable cell could work on that.
 pub(crate) fn pending_removal_or_transfer(state: &State) -> Option<&VolumeName> {
     let has_cell = |node| state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
     for (name, volume) in state.volumes.iter() {

@@ -44,7 +44,8 @@ impl Invariant for VotesGrow {
 }
 
 impl Votes {
-    /// Notes a written vote. Returns false if it is weaker than the last one, or for a second candidate of its term.
+    /// Records a written vote. Returns false if it is weaker than the previous vote, or if it is an uncommitted vote
+    /// for a second candidate in the same term.
     fn write(&mut self, vote: Ballot) -> bool {
         let newest = self.written.last().copied().or(self.saved);
         let unsaved = self.written.iter().find(|written| written.term == vote.term && !written.committed);

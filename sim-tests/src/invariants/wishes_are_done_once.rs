@@ -125,8 +125,9 @@ impl WishesAreDoneOnce {
         }
     }
 
-    /// Removes the newest matching command up to an index, so that it counts for one call only. The index in
-    /// a response may be later than that of the command.
+    /// Finds the newest command at or before `index` that matches the call `asked`, and removes it, so that it counts
+    /// for one call only. Returns whether there was one. Earlier entries are searched too, because the index in a
+    /// response may be later than that of its command.
     fn take_matching_command(&mut self, index: u64, asked: &Asked) -> bool {
         for (_, granted) in self.granted.range_mut(..=index).rev() {
             if let Some(place) = granted.iter().position(|command| matches_call(command, asked)) {

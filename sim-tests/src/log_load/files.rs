@@ -112,7 +112,7 @@ fn output((request, job, try_no): Try, lines: Range<u64>) -> Option<OutputPiece>
     (!bytes.is_empty()).then_some(OutputPiece { at: Timestamp(0), stream: Stream::Stdout, start, bytes })
 }
 
-/// The number of a line; `None` if the try has not written it.
+/// Parses the line number from a line of output. Returns `None` if the line is of another try, or has the wrong length.
 pub(super) fn number_of((request, job, try_no): Try, line: &str) -> Option<u64> {
     let number = line.strip_prefix(&format!("{request} {job} {try_no} "))?.split(' ').next()?;
     let is_whole = line.len() as u64 + 1 == LINE_BYTES;

@@ -107,7 +107,8 @@ fn faulty_program(rng: &mut SmallRng) -> (Value, Value) {
     }
 }
 
-/// A program that ends before the next step, or none.
+/// Returns either JSON null or, at random, an action that runs briefly and succeeds. `number` makes its command line
+/// unique.
 fn optional_step(rng: &mut SmallRng, number: u64) -> Value {
     if rng.random_bool(STEP_ODDS) {
         run("work", &[rng.random_range(0..STEP_MS), 0, number])

@@ -140,7 +140,7 @@ impl LrpClient {
         }
     }
 
-    /// Two copies of one call must get the same response.
+    /// Reports a violation if two copies of one call got different responses.
     fn compare(&self, one: &Response<Bytes>, other: &Response<Bytes>) {
         if (one.status(), one.body()) != (other.status(), other.body()) {
             let found =

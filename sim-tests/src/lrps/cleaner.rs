@@ -20,9 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Deletes all faulty LRPs, those with a crashed index and those that name a removed cell, and promotes waiting
-/// updates, for as long as the world exists. A crashed index may wait for a quarter of an hour. An update with a
-/// good version returns to that by itself.
+/// Helps the cluster to settle, until the future is dropped. Deletes the LRPs of scenarios and those that would never
+/// settle, and promotes the updates that wait for a promotion.
 pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
@@ -49,7 +48,8 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
     }
 }
 
-/// Whether an LRP would never come to rest, and no update is about to return it to a good version.
+/// Whether an LRP is faulty, has a crashed index, or is pinned to a removed cell, and no update is about to roll it
+/// back. A crashed index counts because its backoff may last for a quarter of an hour.
 fn never_settles(state: &State, desired: &DesiredRecord) -> bool {
     let mut records = state.lrps.groups_of(&desired.guid).flat_map(|(_, group)| group.records());
     let crashes = records.any(|(_, actual)| actual.phase == InstancePhase::Crashed);

@@ -122,7 +122,7 @@ fn leave(node: Place, seen: u64) -> MembersCommand {
 }
 
 impl Operator {
-    /// Changes members for as long as it exists.
+    /// Makes random membership changes at random times, until the future is dropped.
     pub(crate) async fn run(mut self) {
         loop {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.load.think_max)).await;
@@ -169,7 +169,7 @@ impl Operator {
     async fn set(&mut self, name: &str, value: &str) {
         let setting = Setting::parse(name, value).expect("a legal value");
         let through = self.world.machines.net.any(&mut self.rng);
-        // Another operator may have changed it by the next round.
+        // The outcome is ignored, because another operator may change the setting again anyway.
         console::propose(&self.world, through, Command::SetSetting(setting)).await;
     }
 
@@ -211,7 +211,7 @@ impl Operator {
         if staying.len() <= STAYING_MIN || self.is_one_lost.get() {
             return;
         }
-        // If the newest node leaves, the next one must get another id.
+        // Removing the newest node tests that its id is not given to the next node that joins.
         let takes_newest = self.rng.random_bool(0.5);
         let chosen = if takes_newest { staying.last() } else { staying.choose(&mut self.rng) };
         let node = *chosen.expect("there are some");
@@ -263,9 +263,9 @@ impl Operator {
         self.is_one_lost.set(false);
     }
 
-    /// Whether a majority of all voters remains without this node. During a change the next majority is
-    /// unknown, also while the change is only in the logs of some voters. The log of a voter that is down may
-    /// have such a change.
+    /// Whether a majority of the voters would remain without this node. Returns false during a membership change,
+    /// because the next majority is unknown. A change may be only in the logs of some voters, so all voters must be up
+    /// and agree with the committed membership.
     fn may_lose(&self, node: Place) -> bool {
         let machines = &self.world.machines;
         let committed = machines.oracle.voters();
@@ -279,6 +279,7 @@ impl Operator {
         !is_changing && 2 * remaining.count() > voters.len()
     }
 
+    /// Sets a random target number of voters, unless a lost machine still waits for its replacement.
     async fn choose_voters(&mut self) {
         if !self.is_one_lost.get() {
             let voters = VOTERS[self.rng.random_range(0..VOTERS.len())];

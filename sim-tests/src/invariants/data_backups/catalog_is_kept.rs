@@ -32,7 +32,7 @@ impl Invariant for CatalogIsKept {
         }
         judged();
         let is_listed =
-            |record: &BackupRecord| after.backups.record(record.id).is_some_and(|it| !it.is_expired);
+            |record: &BackupRecord| after.backups.record(record.id).is_some_and(|listed| !listed.is_expired);
         for record in before.backups.records().filter(|record| !record.is_expired && !is_listed(record)) {
             if !is_deleted(committed, record) {
                 sometimes!("a backup expires");
@@ -45,10 +45,11 @@ impl Invariant for CatalogIsKept {
 }
 
 impl CatalogIsKept {
+    /// Fails unless the repository has the index and all parts of each backup that has not expired.
     fn check_parts(&self, state: &State) -> Result<(), String> {
         let snapshots = self.0.snapshots();
         for record in state.backups.records().filter(|record| !record.is_expired) {
-            let index = index_of(record.id, snapshots.get(&record.id).map(|it| &it.content[..]))?;
+            let index = index_of(record.id, snapshots.get(&record.id).map(|snapshot| &snapshot.content[..]))?;
             if let Some(part) = index.parts.iter().find(|part| !snapshots.contains_key(&part.snapshot_id())) {
                 return Err(format!("the repository lacks {} of backup {}", part.name, record.id.short()));
             }

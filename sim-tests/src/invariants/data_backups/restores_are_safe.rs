@@ -100,7 +100,8 @@ impl RestoresAreSafe {
     }
 }
 
-/// Fails if a restore that has ended before its commit leaves a service stopped.
+/// Checks a job that has ended. If it is a restore that never committed, it must have restarted all services that it
+/// stopped.
 fn check_undo(state: &State, job: &RepositoryJob) -> Result<(), String> {
     let Some(restore) = job.restore.as_ref().filter(|it| it.stage != RestoreStage::Committed) else {
         return Ok(());

@@ -110,13 +110,15 @@ fn placed_instance_deadline(
     }
 }
 
-/// A node that returns either keeps a stranded instance, or stops it.
+/// Returns a duty if an instance is still stranded although its node works again. The node must either keep the
+/// instance or stop it.
 fn stranded_duty(now: &Conditions, key: &ActualKey) -> Option<Duty> {
     let node = now.state.lrps.stranded(key)?.instance()?.cell.node;
     let condition = || format!("node {node} is back, but its instance of {key} counts as unreachable");
     now.is_node_working(node).then(|| Duty::new(AT_ONCE, condition()))
 }
 
+/// Returns the duty of a working node to stop a process whose instance has no record any more.
 fn orphan_process_duty(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
     let Unit::Instance { key, instance } = &process.unit else { return None };
     let lrps = &now.state.lrps;
@@ -134,7 +136,8 @@ fn restart_duty(now: &Conditions, node: NodeId) -> Option<Duty> {
     is_overdue.then(|| Duty::new(AT_ONCE, condition()))
 }
 
-/// The time from a stop to SIGKILL. An instance may still have the rules of an earlier manifest, or the defaults.
+/// Returns the longest time from a stop request to SIGKILL. This is at least the default time, because an instance may
+/// still run under the default rules.
 fn stop_time(state: &State, key: &ActualKey) -> Duration {
     let own = state.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules).unwrap_or_default();
     let time = |rules: Rules| Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms);

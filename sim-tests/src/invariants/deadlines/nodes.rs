@@ -104,6 +104,8 @@ fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> 
     })
 }
 
+/// Whether a worker has steps, workspaces, instances or tasks, or still has to adopt the work of an earlier
+/// incarnation.
 fn has_work(state: &State, worker: Incarnation) -> bool {
     let has_steps = state.requests.is_host(worker) || state.workspaces_of(worker).next().is_some();
     let mut cells = state.lrps.cell_on(worker.node).map(|cell| cell.incarnation).into_iter().chain([worker]);

@@ -85,9 +85,11 @@ fn overdue_condition(now: &Conditions, live: &LiveRequest) -> Option<&'static st
     }
 }
 
+/// Whether an available server offers all job types that the owner of this request must run.
 fn has_able_server(now: &Conditions, live: &LiveRequest) -> bool {
-    let is_able =
-        |server: &NodeRecord| server.is_available() && live.owner_types().iter().all(|it| server.offers(it));
+    let is_able = |server: &NodeRecord| {
+        server.is_available() && live.owner_types().iter().all(|job_type| server.offers(job_type))
+    };
     now.state.nodes.values().any(|server| is_able(server))
 }
 

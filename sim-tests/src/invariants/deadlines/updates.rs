@@ -61,7 +61,8 @@ fn update_duty(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> 
     Some(Duty::new(within, condition))
 }
 
-/// Outside an update, the copy on a drained node stops once its replacement is healthy.
+/// Returns the duty to stop the old copy on a drained node, if its replacement is healthy. This applies outside
+/// updates.
 fn replaced_copy_duty(key: &ActualKey, group: &Group) -> Option<Duty> {
     let is_replaced =
         group.instance.as_ref()?.is_serving() && group.evacuating.as_ref()?.stopping().is_none();

@@ -27,10 +27,11 @@ fn releases(state: &State) -> Vec<&ComposeRelease> {
     state.compose.get(STACK).map(Stack::entries).unwrap_or_default()
 }
 
-/// The releases that have got their result between two states.
+/// Returns the releases that are new in `after`, or whose result differs from that in `before`.
 fn ended<'a>(before: &State, after: &'a State) -> Vec<&'a ComposeRelease> {
     let earlier = releases(before);
-    let is_new =
-        |it: &&ComposeRelease| !earlier.iter().any(|old| (old.number, old.result) == (it.number, it.result));
+    let is_new = |release: &&ComposeRelease| {
+        !earlier.iter().any(|old| (old.number, old.result) == (release.number, release.result))
+    };
     releases(after).into_iter().filter(is_new).collect()
 }

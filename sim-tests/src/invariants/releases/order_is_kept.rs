@@ -44,8 +44,9 @@ impl Invariant for OrderIsKept {
         self.check_starts(committed, run)?;
 
         let releases = ended(&committed.before, &committed.after);
-        let has_succeeded =
-            releases.iter().any(|it| it.number == run.number && it.result == ReleaseResult::Succeeded);
+        let has_succeeded = releases
+            .iter()
+            .any(|release| release.number == run.number && release.result == ReleaseResult::Succeeded);
         if !has_succeeded {
             return Ok(());
         }

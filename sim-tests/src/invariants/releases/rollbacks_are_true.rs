@@ -48,12 +48,13 @@ impl Invariant for RollbacksAreTrue {
     }
 }
 
-/// A service with instances on one side, which the other side lacks in that form.
+/// Returns the name of a service in `one` that `other` lacks, or has with another fingerprint or instance count.
+/// Ignores services that are scaled to zero.
 fn differing<'a>(one: &'a Services, other: &Services) -> Option<&'a String> {
     let is_equal = |(name, service): &(&String, &ReleasedService)| {
-        other
-            .get(*name)
-            .is_some_and(|it| it.fingerprint == service.fingerprint && it.instances == service.instances)
+        other.get(*name).is_some_and(|counterpart| {
+            counterpart.fingerprint == service.fingerprint && counterpart.instances == service.instances
+        })
     };
     let mut running = one.iter().filter(|(_, service)| service.instances != Some(0));
     running.find(|service| !is_equal(service)).map(|(name, _)| name)
