@@ -17,7 +17,8 @@ use crate::{
     },
 };
 
-/// Responds with a whole backup, or breaks the connection.
+/// Streams a backup of the cluster. After an error the connection breaks, so that the client cannot mistake a partial
+/// backup for a whole one.
 pub(crate) async fn save(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
     let with_keys = !query::bare_flag(head.query, "without_keys")?;

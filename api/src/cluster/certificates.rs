@@ -71,6 +71,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
             served.describe(certificate);
         }
     }
+    // Do not reveal the name of a host that the caller may not see.
     for certificate in &mut list {
         certificate.shared_with.take_if(|other| !visible.has(ObjectKind::HostName, other));
     }
@@ -98,7 +99,8 @@ pub(crate) async fn ca(api: &Context, head: &RequestHead<'_>) -> Result<Response
     Ok(at_index(response::json(StatusCode::OK, &keys.ca), view.index()))
 }
 
-/// HTTP-01 (RFC 8555, 8.3). The response is of use only to the holder of the account key, so any token gets one.
+/// Responds to an ACME HTTP-01 challenge (RFC 8555, 8.3). It does not check that the token belongs to an order, because
+/// the response is useless without the account key.
 pub(crate) fn challenge(api: &Context, token: &str) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let certificates = &view.state().certificates;
@@ -167,7 +169,8 @@ fn read_config(body: &[u8]) -> Result<Config, InputError> {
     Config::try_from(given).map_err(|error| refused(error.to_string()))
 }
 
-/// The keys of the secrets of the ingress that no member has, as after the restore of a backup without keys.
+/// Returns the keys that encrypt secrets of the ingress, but that no member has. This happens after the restore of a
+/// backup without keys.
 async fn lost_keys(api: &Context, state: &State) -> Vec<KeyId> {
     let used: BTreeSet<KeyId> =
         state.secrets.iter().filter(|(name, _)| name.is_of_ingress()).map(|(_, secret)| secret.key).collect();

@@ -9,7 +9,8 @@ use crate::http::{
     response::{self, Response},
 };
 
-/// `api_family` is [`ApiFamily::Cluster`], or [`ApiFamily::Live`] for the script of the web UI.
+/// Renders an error as JSON with a code and a message. `api_family` is [`ApiFamily::Cluster`], or [`ApiFamily::Live`]
+/// for the script of the web UI.
 pub(crate) fn response(error: &ApiError, api_family: ApiFamily, names: &MachineNames) -> Response {
     error.render(api_family, names, |status, code, message| {
         response::json(status, &ErrorBody { code: code.to_owned(), message })

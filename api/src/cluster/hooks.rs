@@ -171,7 +171,8 @@ fn evaluate_trigger(
     match condition.holds(&scope) {
         Ok(true) => Ok(Ok(scope)),
         Ok(false) => Ok(Err(format!("'if' is false: {}", condition.source()))),
-        // Other events have other fields, and senders disable a webhook that keeps failing.
+        // The condition names a field that this kind of event lacks. Ignore the call instead of failing it, because
+        // senders disable a webhook that keeps failing.
         Err(ExpressionError::Missing(reason)) => Ok(Err(reason)),
         Err(ExpressionError::Invalid(reason)) => {
             Err(InputError::Body { reason: format!("trigger {}: {reason}", spec.name) })
@@ -193,8 +194,8 @@ async fn record_delivery(api: &Context, trigger: &Arc<str>, status: StatusCode, 
     }
 }
 
-/// Records a call without a valid proof, unless one was recorded within [`AUTH_FAILURE_PERIOD`] or is being
-/// recorded now.
+/// Records a webhook call that failed authentication. Does nothing if such a call was recorded within
+/// [`AUTH_FAILURE_PERIOD`], or if another one is being recorded.
 async fn record_auth_failure(api: &Context, name: &Arc<str>, trigger: &Trigger, reason: &str) {
     let last = trigger.deliveries.iter().find(|delivery| delivery.is_unproved());
     let is_due = last.is_none_or(|last| api.parts.clock.wall().since(last.at) >= AUTH_FAILURE_PERIOD);

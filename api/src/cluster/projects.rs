@@ -126,8 +126,8 @@ async fn change(
     Ok(at_index(response::json(status, &effect.unwrap_or_default()), index))
 }
 
-/// Refuses a new project that would own the name of another project's request type. A type stays with the
-/// project that pushed it, and could not start under the name of another.
+/// Refuses to create the project `name` if it would own the name of a request type that another project has pushed. The
+/// type would stay with that other project, and could not be started. `after` has all projects, with the new one.
 fn check_specs(specs: &Specs, after: &Projects, name: &str) -> Result<(), Rejection> {
     for sequence in specs.sequences() {
         let object = ObjectKind::RequestType.named(&*sequence.name);

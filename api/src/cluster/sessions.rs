@@ -98,7 +98,7 @@ fn verify_code(state: &State, code: &str) -> Option<TokenId> {
     (is_code && token.hash.is(&secret::hash(secret))).then_some(token.id)
 }
 
-/// Creates a token that expires. Returns its end, and the log index.
+/// Commits a command that creates the token `id`. Returns the token's expiry time and the log index.
 pub(super) async fn create_token(
     api: &Context,
     command: AuthCommand,
@@ -107,7 +107,7 @@ pub(super) async fn create_token(
     let index = commit(api, command).await?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let expires_at = view.state().auth.token(id).and_then(|token| token.expires_at);
-    // The token may already be used or revoked.
+    // If the token is already used or revoked, report that it expires now.
     Ok((utc(expires_at.unwrap_or(view.state().log_time())), index))
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     Ok(at_index(response::json(StatusCode::OK, &settings), view.index()))
 }
 
-/// The body is the value, as text.
+/// Changes a setting. The body is the new value as plain text.
 pub(crate) async fn put(
     api: &Context,
     head: &RequestHead<'_>,

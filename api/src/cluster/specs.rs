@@ -133,6 +133,8 @@ pub(crate) async fn revert(
     replace(api, head, push, identical_version, &specs, options).await
 }
 
+/// Checks that the caller may do `operation` on all spec files of the call's project, or of the cluster if the call
+/// names no project. `files` is the name that a denial shows for them.
 fn authorise(state: &State, head: &RequestHead<'_>, operation: Operation) -> Result<(), InputError> {
     let files = head.project().map_or("* (without --project)".to_owned(), |project| format!("{project}/*"));
     let files = ObjectKind::SpecFile.named(files);
@@ -201,8 +203,9 @@ async fn respond(
     Ok(at_index(response, index))
 }
 
-/// Returns the files if requests can be built from them, else the findings. Files without any sequence have
-/// no findings. The work keeps `body`, which owns the lease of its memory.
+/// Lints the files on another thread, and returns them with their specs, or else the findings. Files that define no
+/// sequence are refused too, possibly without any finding. The thread holds on to `body`, so that the memory leased for
+/// the HTTP request stays reserved until the work ends.
 async fn lint_files(
     files: Vec<SpecFile>,
     project: Option<Arc<str>>,

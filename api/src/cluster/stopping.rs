@@ -36,7 +36,8 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
     of_workload(api, head, guid, Workload::Task).await
 }
 
-/// An unknown guid is not an error, because its LRP or task may have been removed.
+/// Lists what is still stopping of an LRP or a task. An unknown guid is not an error, because the LRP or task may have
+/// been removed.
 async fn of_workload(
     api: &Context,
     head: &RequestHead<'_>,

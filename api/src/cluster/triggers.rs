@@ -40,6 +40,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let visible = VisibleObjects::requests(&view, head);
+    // The specs tell the project of each trigger, which matters only if the caller cannot see all projects.
     let specs = if visible.is_all() { None } else { Some(api.specs_in_use(view.state()).await?.specs) };
     let list =
         archive::read(view, move |view| Ok(triggers::list(view.state(), specs.as_deref(), &visible))).await?;
@@ -76,7 +77,7 @@ pub(crate) async fn pause(
     show(&api.parts.cluster.read(Consistency::AtLeast(index)).await?, &trigger)
 }
 
-/// Starts the request with the trigger's args, also during a pause.
+/// Fires a trigger by hand: starts its request with the trigger's args, even if the trigger is paused.
 pub(crate) async fn run(
     api: &Context,
     head: &RequestHead<'_>,

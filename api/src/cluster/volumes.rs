@@ -122,7 +122,7 @@ pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) ->
     propose(api, head, b"", VolumeCommand::Remove { name: volume_name(name)? }).await
 }
 
-/// Responds with the volume after the change, unless that is its removal.
+/// Proposes a command, and responds with the changed volume. The response to a removal has no body.
 async fn propose(
     api: &Context,
     head: &RequestHead<'_>,

@@ -24,7 +24,8 @@ impl Context {
     /// Runs work that takes about `bytes` of memory on another thread, once there is room for it.
     ///
     /// # Errors
-    /// [`MemoryFull`](crate::http::memory::MemoryFull), so a call must not have changed anything before.
+    /// [`MemoryFull`](crate::http::memory::MemoryFull). It tells the client that nothing happened, so a handler must
+    /// not change anything before it calls this.
     pub(crate) async fn build<T: Send + 'static>(
         &self,
         head: &RequestHead<'_>,

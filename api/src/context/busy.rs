@@ -12,7 +12,8 @@ tokio::task_local! {
     static BLOCKING_TIME: Cell<Duration>;
 }
 
-/// Runs work that takes a while on another thread. Its time counts for the future that waits for it.
+/// Runs slow work on another thread. If the caller runs within [`measured`], the duration of the work is added to its
+/// busy time.
 ///
 /// # Errors
 /// As [`runtime::spawn_blocking`].
@@ -24,7 +25,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
         (work(), started.elapsed())
     };
     let (result, took) = runtime::spawn_blocking(timed).await?;
-    // Most callers are not measured.
+    // This fails outside of `measured`, where most callers run.
     let _ = BLOCKING_TIME.try_with(|busy| busy.set(busy.get() + took));
     Ok(result)
 }

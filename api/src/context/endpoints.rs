@@ -65,11 +65,12 @@ impl EndpointCache {
         }
     }
 
+    /// Subscribes to the endpoint table. The first call starts the task that keeps the table up to date.
     fn subscription(&self, cluster: &ClusterHandle) -> TableSubscription {
         let start = || {
-            let (newest, tables) = watch::channel(None);
-            let (reached, index) = watch::channel(0);
-            drop(runtime::spawn(follow(cluster.clone(), newest, reached)));
+            let (table_sender, tables) = watch::channel(None);
+            let (index_sender, index) = watch::channel(0);
+            drop(runtime::spawn(follow(cluster.clone(), table_sender, index_sender)));
             TableSubscription { tables, index }
         };
         self.0.get_or_init(start).clone()

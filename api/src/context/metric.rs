@@ -28,7 +28,7 @@ pub enum MetricKind {
 }
 
 impl MetricKind {
-    /// As in the line `# TYPE`.
+    /// The name of this kind in Prometheus's `# TYPE` line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",

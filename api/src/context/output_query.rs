@@ -16,7 +16,7 @@ pub(crate) fn tail(query: &str) -> Result<Option<u64>, InputError> {
     query::first(query, "tail").map(|text| number("tail", &text, "a number of lines")).transpose()
 }
 
-/// The only stream to send; `None` is both.
+/// Reads the parameter `stream`. `None` selects both stdout and stderr.
 pub(crate) fn stream(query: &str) -> Result<Option<OutputStream>, InputError> {
     match query::first(query, "stream").as_deref() {
         None => Ok(None),
@@ -31,7 +31,7 @@ pub(crate) fn since(query: &str) -> Result<Option<Timestamp>, InputError> {
     query::first(query, "since").map(|text| query::time("since", &text)).transpose()
 }
 
-/// The version of an LRP whose last instance wrote the lines.
+/// Reads the parameter `version`, which selects the output of the last instance that ran this version of the LRP.
 pub(crate) fn version(query: &str) -> Result<Option<u32>, InputError> {
     let Some(text) = query::first(query, "version") else { return Ok(None) };
     let expected = "the number of a version";

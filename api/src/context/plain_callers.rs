@@ -36,6 +36,7 @@ impl PlainCallers {
         Self { calls: CALLS.as_counter(&[]), last: Mutex::default() }
     }
 
+    /// Records an unencrypted call. Once [`CALLERS_MAX`] addresses are known, new ones are counted but not remembered.
     pub(crate) fn note(&self, caller: IpAddr) {
         self.calls.increment(1);
         let caller = caller.to_canonical();
@@ -45,7 +46,7 @@ impl PlainCallers {
         }
     }
 
-    /// Those of the last day.
+    /// Returns the addresses that called without encryption during the last day, and forgets the others.
     pub(crate) fn recent(&self) -> Vec<IpAddr> {
         let mut last = self.last();
         last.retain(|_, at| at.elapsed() < REMEMBERED_FOR);

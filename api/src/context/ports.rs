@@ -126,7 +126,8 @@ pub trait InstanceUsage: Send + Sync + 'static {
     /// second.
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>>;
 
-    /// The last hour of the instance with this guid on `node`, or of that machine. Takes about a second at most.
+    /// Returns the resource usage of the last hour: of the instance with this guid on `node`, or of the whole machine
+    /// if no instance is given. Takes about a second at most.
     fn history(
         &self,
         _node: NodeId,
@@ -267,8 +268,8 @@ pub trait Authorities: Send + Sync + 'static {
     /// Generates a new key. Clients that trust only the `former` authority trust the new one too.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority;
 
-    /// Checks the chain and the key in an operator's secret for a host. `_values` has the new value, and the one that
-    /// it replaces. The error is for that operator.
+    /// Validates the certificate chain and key that an operator wants to store as the secret for a host. `_values`
+    /// holds the new value of the secret, then the previous one. The error is shown to the operator.
     fn check_own(
         &self,
         _name: &SecretName,

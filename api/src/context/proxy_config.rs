@@ -43,8 +43,10 @@ impl ProxyConfig {
         memory::guarded(self.json.clone(), Arc::clone(&self.reservation))
     }
 
-    /// Prepares the replacement of this configuration. It counts as a buffer while a slow client still reads it.
+    /// Call this before dropping the configuration from the cache. If a response still refers to the JSON, this
+    /// reserves memory for it until the last such response is dropped.
     pub(crate) fn retire(&self, memory: &Memory) -> Result<(), MemoryFull> {
+        // Each response holds a clone of `self.reservation`.
         if Arc::strong_count(&self.reservation) > 1 {
             let mut reservation = memory.reservation(Self::account());
             reservation.resize(self.json.len())?;

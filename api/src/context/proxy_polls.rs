@@ -23,6 +23,8 @@ impl ProxyPolls {
         self.last.lock().expect("no holder panics").insert(index, Instant::now());
     }
 
+    /// Whether the proxy with this index has not polled for [`STALE_AFTER`]. For a proxy that has never polled, the
+    /// time counts from the start of this node.
     pub(crate) fn is_stale(&self, index: u32) -> bool {
         let last = self.last.lock().expect("no holder panics");
         let polled_at = last.get(&index).unwrap_or(&self.started);

@@ -34,7 +34,7 @@ pub(crate) struct VersionedSpecs {
 }
 
 impl SpecsInUse {
-    /// The current specs.
+    /// Returns the specs that were pushed to the cluster, or this node's own specs if none were pushed.
     ///
     /// # Errors
     /// [`InputError::SpecsUnusable`] when this release finds errors that the node which accepted them did

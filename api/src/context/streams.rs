@@ -240,7 +240,7 @@ impl OpenStream {
     }
 }
 
-/// The refusal of a stream that would end at once.
+/// Converts the reason why a stream would end at once into the error that refuses to open it.
 fn refusal(broken: StreamError) -> InputError {
     match broken {
         StreamError::NotAcknowledged => InputError::NotAcknowledged,

@@ -32,8 +32,9 @@ impl FromIterator<String> for HostNames {
 }
 
 impl HostNames {
-    /// Whether `host` is an address or a name of this node. The owner of another site can make a name of that
-    /// site lead here (DNS rebinding), but cannot choose the other two.
+    /// Whether `host` is an IP address, `localhost` or a known name of this node. Other names are refused because of
+    /// DNS rebinding: the owner of another site can point its name at this node, but cannot make its pages have one of
+    /// these hosts.
     fn has(&self, host: &str) -> bool {
         let name = normalise_host(without_port(host));
         let is_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
@@ -109,13 +110,14 @@ pub(crate) fn check<'n>(
     Ok(())
 }
 
-/// Whether a person or a program asked for this read, so that it may have effects. A page of another site can
-/// make a browser read any address, with a picture or a link.
+/// Whether a person or a program deliberately sent this read request, so that it may have side effects. A page of
+/// another site can make a browser read any URL, through an image or a link.
 pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
     let is = |name: &HeaderName, value: &str| headers.get(name).is_some_and(|sent| sent == value);
     // The user typed the address, or opened a bookmark.
     let is_typed = is(&SEC_FETCH_MODE, "navigate") && is(&SEC_FETCH_SITE, "none");
-    is_typed || is(&PAGE, ASKED) || !is_browser(headers)
+    let is_click_in_web_ui = is(&PAGE, ASKED);
+    is_typed || is_click_in_web_ui || !is_browser(headers)
 }
 
 /// Whether the script of the web UI made an HTTP request.
@@ -125,18 +127,18 @@ pub(crate) fn is_from_ui_script(headers: &HeaderMap) -> bool {
 
 /// Whether a browser sent an HTTP request.
 ///
-/// When a page reads from its own origin, and that is a name and plain HTTP, a browser sends neither
-/// `Sec-Fetch-Site` nor `Origin`. What remains is `Accept-Language`: a page can change it, but not leave it
-/// out, and curl, Go's client and Prometheus do not send it. Node.js does, together with `Sec-Fetch-Mode`,
-/// which browsers send only beside `Sec-Fetch-Site`.
+/// Browsers usually send `Sec-Fetch-Site` or `Origin`. They send neither for a same-origin read from a host name over
+/// plain HTTP. Such a read is recognised by `Accept-Language`, which a page cannot remove, and which curl, Go's client
+/// and Prometheus do not send. Node.js does send it, but with `Sec-Fetch-Mode`, which a browser never sends without
+/// `Sec-Fetch-Site`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let has = |name: &HeaderName| headers.contains_key(name);
     let is_same_origin_read = has(&ACCEPT_LANGUAGE) && !has(&SEC_FETCH_MODE);
     has(&SEC_FETCH_SITE) || has(&ORIGIN) || is_same_origin_read
 }
 
-/// Whether an origin, such as `https://a.example`, is that of a host with or without a port. A proxy may have
-/// taken off the TLS.
+/// Whether an origin, such as `https://a.example`, names the same host and port as the header `Host`. Both schemes are
+/// accepted, because a proxy may have terminated TLS.
 fn is_origin_of(origin: &str, host: &str) -> bool {
     let (default_port, authority) = match origin.split_once("://") {
         Some(("http", authority)) => (":80", authority),

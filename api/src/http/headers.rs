@@ -68,8 +68,8 @@ pub(crate) fn condition(headers: &HeaderMap) -> Result<WriteCondition, InputErro
     }
 }
 
-/// The current version that a push expects: `If-Match: "<version>"`, or `If-None-Match: *` for none. One of
-/// them is required, so that a push never undoes an unseen one.
+/// Reads the version of the specs that a push expects to replace: `If-Match: "<version>"`, or `If-None-Match: *` if
+/// there are no specs yet. One header is required, so that a push never overwrites specs that the caller has not seen.
 ///
 /// # Errors
 /// [`InputError::Header`] for any other form, for both at once, and for neither.

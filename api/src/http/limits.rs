@@ -35,7 +35,8 @@ pub(crate) fn check_uri(head: &RequestHead<'_>) -> Result<(), InputError> {
     Ok(())
 }
 
-/// Whether a body may turn out large, for a route that takes this many bytes.
+/// Whether a body may exceed [`SMALL_BYTES_MAX`], on a route that accepts up to `bytes_max` bytes. The headers do not
+/// tell the final size of a chunked or compressed body.
 pub(crate) fn may_be_large(headers: &HeaderMap, bytes_max: usize) -> bool {
     if bytes_max <= SMALL_BYTES_MAX {
         return false;

@@ -222,6 +222,7 @@ impl Usage {
         self.by_account.get(account).copied().unwrap_or(0)
     }
 
+    /// Changes a charge to `account` from `old` to `new` bytes. An account that drops to zero is removed.
     fn replace(&mut self, account: &Account, old: usize, new: usize) {
         self.total = self.total - old + new;
         match self.of(account) - old + new {

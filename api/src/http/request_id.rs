@@ -29,12 +29,13 @@ struct Scope {
     span: OnceLock<Span>,
 }
 
-/// The span of the current HTTP request. It is created on first use, because it costs a fifth of a read.
+/// Returns the tracing span of the current HTTP request. It is created on first use, because creating it takes about a
+/// fifth of the time of a read request.
 pub(crate) fn span() -> Span {
     let span = CURRENT.try_with(|Scope { id, method, uri, span }| {
-        // Never the query or a header: they may hold secrets.
+        // Log only the path. The query and the headers may hold secrets.
         let path = &uri.path()[..uri.path().floor_char_boundary(LOGGED_PATH_BYTES_MAX)];
-        // At the level of errors, so that lines of every level have it.
+        // The span has the level `error`, so that it is enabled at every log level.
         span.get_or_init(|| error_span!("http", id = %id.as_str(), %method, %path)).clone()
     });
     span.unwrap_or_else(|_| Span::none())

@@ -34,7 +34,6 @@ pub(crate) enum Body {
 /// A streamed body. Only the piece being sent is in memory. After an error the connection breaks, so that the
 /// client does not take the body for complete.
 // warp needs a stream that is `Sync`. Only its owner polls it, so the lock is always free.
-/// The chunks of a streaming response body.
 pub(crate) struct Pieces(Mutex<BoxStream<'static, Result<Bytes, StreamError>>>);
 
 /// Why a stream ended early.

@@ -94,14 +94,15 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
 /// The name and description of an API.
 fn tag(api_family: ApiFamily) -> (&'static str, &'static str) {
     match api_family {
-        // The document has no call of the last two.
+        // The document has no routes of `Ui` or `Live`, so they need no tag of their own.
         ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => ("cluster", "Capstan's own API"),
         ApiFamily::SpinCycle => ("spin_cycle", "Requests, as in Spin Cycle 2.1.1"),
         ApiFamily::Receptor => ("receptor", "Long-running processes and tasks, as in Diego's Receptor"),
     }
 }
 
-/// Any one of these is enough. The empty one stands for an HTTP request without credentials.
+/// Lists the OpenAPI security requirements of a route, of which a caller must meet one. The empty object allows an HTTP
+/// request without credentials.
 fn security(route: &Route) -> Value {
     match (route.permission, route.api_family()) {
         (Permission::Open, _) => json!([]),

@@ -163,7 +163,8 @@ fn one_of_to_enum(schema: &mut Map<String, Value>) {
     }
 }
 
-/// Names formats of numbers that OpenAPI knows. Without them generated clients may cut numbers to 32 bits.
+/// Replaces unsigned integer formats, which OpenAPI does not know, with signed ones that it does. Otherwise generated
+/// clients may truncate numbers to 32 bits.
 fn widen_numbers(schema: &mut Map<String, Value>) {
     if let Some(Value::String(format)) = schema.get_mut("format") {
         match format.as_str() {

@@ -11,7 +11,7 @@ use capstan_types::cluster::{AuthStatus, CallerStatus, TokenEntry, TokenList};
 
 use crate::http::times::utc;
 
-/// The rules for callers, and the caller; `token` is the id of the token that the caller sent.
+/// Describes the cluster's auth policy and the caller. `token` is the id of the token that the caller sent.
 pub(crate) fn to_wire(policy: &AuthPolicy, caller: &Caller, token: Option<String>) -> AuthStatus {
     let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
     AuthStatus {

@@ -22,7 +22,8 @@ pub(crate) fn visible_subjects(
     }
 }
 
-/// `None` before cluster version 7.
+/// Reports the health of the visible backups, and whether this node has restic. Returns `None` before cluster version
+/// 7.
 pub(crate) fn health(
     api: &Context,
     state: &State,

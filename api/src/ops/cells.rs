@@ -34,7 +34,7 @@ pub(crate) fn statuses(state: &State, nodes: impl IntoIterator<Item = NodeId>) -
 /// A cell with its instances, and the resources that they use now.
 pub(crate) async fn detail(api: &Context, state: &State, node: NodeId, cell: &Cell) -> CellDetail {
     let instances = state.lrps.on_cell(cell.incarnation).filter_map(|record| record.actual.instance());
-    // A node that restarts measures nothing.
+    // Skip the instances of a node that is restarting, because it cannot measure them.
     let instances = instances.filter(|instance| !state.lrps.is_away(instance.cell));
     let measured = ops::lrps::usage::measure(api, state, instances.collect()).await;
     let hosted = state.lrps.on_cell(cell.incarnation).map(|record| {

@@ -133,8 +133,9 @@ pub fn host_certificates(state: &State) -> Vec<HostCertificate> {
     plan::hosts(state).iter().filter_map(|host| status(state, host)).collect()
 }
 
-/// Whether a host needs an operator, for the doctor and the metrics.
+/// Whether the certificate of a host needs an operator's attention. The doctor and the metrics report this.
 pub fn is_certificate_failing(certificate: &HostCertificate, now: Timestamp) -> bool {
+    // Operators must replace their own certificates by hand, so they are warned ahead of the expiry.
     let notice = if certificate.issuer == CertificateIssuer::Own { OWN_NOTICE } else { Duration::ZERO };
     let expires_soon = certificate.expires_at.is_some_and(|end| end < utc(now.after(notice)));
     let is_overdue = certificate.waits_for_proxy && certificate.next_attempt_at < Some(utc(now));

@@ -48,8 +48,10 @@ pub(crate) fn tcp_to_wire(
     shown
 }
 
+/// Sets the number of healthy instances behind a route, and whether the route falls back to unreachable nodes.
 fn count_instances(state: &State, desired: &DesiredRecord, port: Option<u16>, shown: &mut IngressRoute) {
-    // The proxies also try stranded instances, but nothing shows that these are healthy.
+    // If no other instance serves, the proxies try those on unreachable nodes. These are not known to be healthy, and
+    // are not counted.
     shown.uses_unreachable_nodes = state.lrps.last_resorts(&desired.guid).next().is_some();
     if !shown.uses_unreachable_nodes {
         shown.instances = routes::backends(&state.lrps, &desired.guid, port).len() as u64;
@@ -103,10 +105,12 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     if is_healthy { None } else { Some(format!("no instance of {PROXY} is healthy")) }
 }
 
-/// Whether the proxies are containers that `ingress enable` would give the network of their machines.
+/// Whether the ingress proxies are containers with a network of their own, although the cluster version lets them share
+/// the network of their machines. Running `ingress enable` again would switch them over.
 pub(crate) fn are_proxies_relayed(state: &State) -> bool {
     let proxy = state.lrps.desired(PROXY).filter(|proxy| is_proxy(state, &proxy.guid) && state.allows(V6));
     proxy.is_some_and(|proxy| {
+        // A container with sockets shares the network of its machine.
         Image::from_rootfs(&proxy.definition.rootfs).is_some()
             && proxy.definition.sandbox.to_extras().sockets.is_empty()
     })
@@ -140,11 +144,12 @@ pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
     state.matching(proxy.definition.selector()).filter_map(name_and_address_if_dead).collect()
 }
 
-/// The machines whose running proxies this node has not served lately.
+/// Returns the names of the machines whose proxy runs, but has not polled this node for its configuration lately.
 pub(crate) fn machines_with_stale_proxies(api: &Context, state: &State) -> Vec<String> {
     let Some(proxy) = state.lrps.desired(PROXY) else { return Vec::new() };
     let groups = state.lrps.groups_of(&proxy.guid);
     let running = groups.filter(|(_, group)| group.records().any(|(_, actual)| actual.is_running()));
     let unheard = running.filter(|(key, _)| api.proxy_polls.is_stale(key.index));
+    // The index of a proxy is the id of its node.
     unheard.map(|(key, _)| state.name(NodeId(key.index.into())).to_string()).collect()
 }

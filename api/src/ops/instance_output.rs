@@ -56,8 +56,9 @@ pub(crate) async fn first_page(
     }
 }
 
-/// The last lines of an index on one cell, the oldest first. With a version, those of the last instance that
-/// ran it, and none if it never ran there. It searches the events of the cluster.
+/// Returns the last lines that the instance at `key` wrote on one cell, oldest first. With a `version`, returns the
+/// lines of the last instance that ran this version at that index, if any. Finding the cell may take a search of the
+/// cluster's events.
 pub(crate) async fn last_lines(
     api: &Context,
     view: &View,
@@ -111,7 +112,8 @@ pub(crate) async fn last_matches(
     }
 }
 
-/// The first server with output, starting with this one, and its first page.
+/// Asks the servers for the selected output, starting with this one. Returns the first server that has any, with its
+/// first page. If none has any, returns this server's empty page, marked as the last.
 async fn first_page_from_any_server(
     api: &Context,
     view: &View,

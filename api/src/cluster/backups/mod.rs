@@ -156,7 +156,8 @@ async fn propose(
     Ok(api.parts.cluster.propose(command, options).await?)
 }
 
-/// Responds with a job, if the caller may see its subject. Whoever may start a job may follow it.
+/// Responds with a backup job, if the caller may read or write its subject. The right to write is enough, so that a
+/// caller who may start a job can also follow it.
 fn show_job(
     state: &State,
     head: &RequestHead<'_>,

@@ -66,7 +66,7 @@ pub(crate) async fn put(
 ) -> Result<Response, ApiError> {
     let name = decode_segment(name)?.into();
     let record = json_body::read(body)?;
-    // The record has the revision that its caller has read, and this node must know all releases up to that.
+    // The record names the revision that the caller has read. This node must know all releases up to that revision.
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let command = Command::PutCompose(PutCompose::of(view.state(), name, author(api, head)?, record));
     auth::commands::check(api, head, &command, auth::NO_ACL).await?;

@@ -9,8 +9,8 @@ use super::to_wire;
 /// The longest name that `?format=traefik` lists, in bytes.
 pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
 
-/// The configuration that Traefik's provider `http` reads: a service for each name. It has the first port of
-/// each instance.
+/// Builds the configuration for Traefik's `http` provider. Each name becomes a service, whose servers are the first
+/// port of each instance.
 pub(super) fn traefik(table: &EndpointTable, lists: &[(&str, &List)]) -> Value {
     let service = |(name, list): &(&str, &List)| {
         let first_ports = table.endpoints(list).filter(|endpoint| endpoint.is_first);
@@ -53,7 +53,8 @@ pub(super) fn prometheus(table: &EndpointTable, lists: &[(&str, &List)]) -> Valu
     targets.collect()
 }
 
-/// The schema of a response: this wire type, or the form of another program.
+/// Returns the schema of a response whose shape depends on the parameter `format`: either `T`, or the format of Traefik
+/// or Prometheus.
 pub(crate) fn any_format<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
     let own = schemas.subschema_for::<T>();
     json_schema!({ "anyOf": [

@@ -133,7 +133,8 @@ impl KnownVersion<'_> {
         let _ = tables.wait_for(has_next).await;
     }
 
-    /// Whether a table has a newer version. Also true if the caller has none, or if the list is gone.
+    /// Whether `table` has a newer version of the list than the caller knows. Also true if the caller knows no version,
+    /// or if the list is gone.
     fn is_outdated_by(self, table: &EndpointTable) -> bool {
         let index = match self.name {
             Some(name) => table.list(name).map(List::index),

@@ -23,8 +23,10 @@ pub(super) struct Services {
     pub(super) transports: Vec<(String, Value)>,
 }
 
+/// Builds Traefik's settings for connections to instances, without TLS.
 pub(super) fn plain_transport() -> Value {
-    // A request fails if its instance closes the idle connection just then. Gunicorn does that after 2 s.
+    // Close idle connections before the instance does, which Gunicorn does after 2 s. A request fails if the instance
+    // closes the connection just as the proxy reuses it.
     let timeouts = json!({ "dialTimeout": DIAL_TIMEOUT, "idleConnTimeout": "1s" });
     json!({ "maxIdleConnsPerHost": 200, "forwardingTimeouts": timeouts })
 }

@@ -240,12 +240,14 @@ impl io::Write for ByteCounter {
 /// Builds the middleware that refuses encoded slashes in paths. An application may decode `/admin%2Fusers`,
 /// which the rule for `/admin` does not match.
 fn reject_encoded_slashes() -> Value {
+    // The middleware refuses the encoded characters that are not allowed here.
     json!({ "encodedCharacters": {
         "allowEncodedSemicolon": true, "allowEncodedPercent": true, "allowEncodedQuestionMark": true, "allowEncodedHash": true,
     } })
 }
 
-/// Builds the rule that matches a site. The longest rule wins, and so the longest prefix.
+/// Builds the rule that matches the host and path prefix of a site. Traefik prefers the longest matching rule, so the
+/// longest prefix wins.
 fn rule(Site { host, path }: &Site) -> String {
     match path.as_str() {
         "" => format!("Host(`{host}`)"),
@@ -308,9 +310,11 @@ impl<'a> Router<'a> {
     }
 }
 
+/// Builds the router that redirects plain HTTP requests that match `rule` to HTTPS.
 fn https_redirect_router(rule: &str, config: &Config) -> Value {
     let mut router =
         json!({ "entryPoints": ["web"], "rule": rule, "middlewares": ["https"], "service": "noop@internal" });
+    // A trusted proxy may forward HTTPS requests as plain HTTP. The router for those must win over the redirect.
     if !config.trusted_proxies.is_empty() {
         router["priority"] = json!(1);
     }

@@ -113,6 +113,8 @@ pub(crate) async fn restart(api: &Context, head: &RequestHead<'_>, guid: &str) -
         .await
 }
 
+/// Collects the fields that all commands about an update share: the LRP, the version that `If-Match` expects, the
+/// caller and a random number.
 fn change_target(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {
     Ok(OfVersion {
         guid: process_guid(guid)?,
@@ -137,8 +139,8 @@ async fn propose(
     Ok(respond(api, guid, reply, index))
 }
 
-/// The response to an earlier call with the same idempotency key. A repeat gets it even if the registry has
-/// failed since.
+/// Returns the response to an earlier call with the same idempotency key, if there was one. This lets a retry succeed
+/// even if the image registry has failed in the meantime.
 async fn replayed_response(
     api: &Context,
     guid: &ProcessGuid,

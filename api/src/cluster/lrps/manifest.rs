@@ -67,6 +67,7 @@ pub(crate) fn read_unnamed(body: &[u8]) -> Result<Extended<LrpManifest>, InputEr
     Ok(Extended::new(manifest, json_body::read(body)?))
 }
 
+/// Refuses a JSON object with a field that is not in `known`, and suggests a similar name.
 fn check(object_name: &str, members: &Members, known: &[&str]) -> Result<(), InputError> {
     let Some(unknown) = members.keys().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
     let hint = suggestion(unknown, known);

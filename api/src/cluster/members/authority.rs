@@ -35,8 +35,8 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
     check_version(state)?;
-    // Log time, because the clock of this node may be wrong.
     let former = state.members.authority().map(|former| &**former);
+    // Use the log time, because the clock of this node may be wrong.
     let authority = api.parts.authorities.make(former, state.log_time());
     let command = Command::Members(MembersCommand::ReplaceAuthority(Box::new(authority)));
     let index = api.commit(command, auth::options(head, b"")?).await?;
@@ -50,8 +50,8 @@ fn show(view: &View) -> Result<Response, ApiError> {
     Ok(at_index(response::with_body(StatusCode::OK, response::TEXT, text), view.index()))
 }
 
-/// The certificate of the authority, and that of the former one until clients have had time to change. Each
-/// follows a comment with its hash, which clients can use in place of the file.
+/// Returns the certificate of the authority in PEM, followed by that of the former authority while clients still have
+/// time to switch. A comment above each certificate gives its hash, which clients can use in place of the file.
 fn certificates(authority: &Authority, now: Timestamp) -> String {
     let mut certificates = vec![&authority.certificate];
     if let Some((former, end)) = &authority.former

@@ -13,7 +13,7 @@ pub(crate) mod version;
 use capstan_model::machine::{state::State, versions};
 use capstan_raft_store::handle::ProposeError;
 
-/// Refuses an HTTP request about members while the cluster has none.
+/// Refuses an HTTP request about members if the cluster version does not support members yet.
 ///
 /// # Errors
 /// [`ProposeError::NotYet`], as for a command about members.

@@ -119,7 +119,8 @@ fn check_removal(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> 
     check_votes(state.names().node(node), remaining.len(), unreachable_voters, has_successor)
 }
 
-/// Refuses a removal after which no majority of the voters would respond. A successor gets the node's vote.
+/// Refuses to remove `node` if no majority of the voters would respond afterwards. `remaining` counts the other voters,
+/// and `silent` names the unreachable ones among them. A successor is a non-voter that takes over the vote of `node`.
 fn check_votes(
     node: String,
     remaining: usize,

@@ -52,7 +52,8 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     Ok(response::json(StatusCode::ACCEPTED, &changed))
 }
 
-/// Refuses to leave out a node that may still run.
+/// Refuses to upgrade the cluster `without` these nodes unless all of them are lost, because any other node may still
+/// run.
 fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
     let mut active = Vec::new();
     for node in without {
@@ -64,8 +65,8 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
     if active.is_empty() { Ok(()) } else { Err(MemberRefusal::NotLost { nodes: active }.into()) }
 }
 
-/// The version that the cluster gets next; the present one if this binary knows no newer one. Refuses to
-/// finalize a version that a node does not support, unless the caller leaves that node out.
+/// Returns the next version of the cluster, or the current `version` if this binary knows no newer one.
+/// [`UpgradeChoice::Now`] is refused unless every node outside `without` is known to support the next version.
 fn next(
     version: u32,
     upgrade: Option<&Upgrade>,

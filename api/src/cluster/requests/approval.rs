@@ -66,7 +66,7 @@ pub(super) fn stale_try(state: &State, request: RequestId, job: JobId, named: Tr
     RequestRefusal::StaleTry { request, job, named, awaiting: awaiting(state, request) }
 }
 
-/// The waiting approvals, by id, name and try.
+/// Describes each job of a request that waits for approval, as `ID (NAME, try N)`.
 fn awaiting(state: &State, request: RequestId) -> Vec<String> {
     let awaiting = state.requests.family(request).flat_map(LiveRequest::awaiting);
     awaiting

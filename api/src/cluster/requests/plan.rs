@@ -24,7 +24,7 @@ pub(super) fn of_built(built: &BuiltRequest) -> RequestPlan {
     plan(&built.request_type, &built.args, &built.policy, jobs)
 }
 
-/// `specs` are those from which its `request` steps would build their children.
+/// Returns the plan for a retry of the `finished` request. Its `request` steps would build their children from `specs`.
 pub(super) fn of_retry(
     rows: &dyn RowReader,
     specs: &Specs,

@@ -85,6 +85,7 @@ pub(crate) async fn retry(
     super::created(api, committed).await
 }
 
+/// Loads the finished request to retry from the archive. Refuses a request that is still live.
 async fn find(view: View, request: RequestId) -> Result<ArchivedRequest, ApiError> {
     if view.state().requests.get(&request).is_some() {
         return Err(RequestRefusal::NotEnded { request }.into());
@@ -119,8 +120,8 @@ async fn plan_retry(
     Ok((planned.map_err(RequestRefusal::from)?, acl))
 }
 
-/// The error of a request that was not stored. A smaller body does not help, because the data of the finished
-/// request counts too.
+/// Converts the error of proposing a retry. A retry that is too large gets its own error: it includes the data of the
+/// `finished` request, so the caller cannot fix it by sending a smaller body.
 fn not_stored(source: ProposeError, finished: RequestId, new_id: RequestId) -> ApiError {
     match source {
         ProposeError::TooLarge { reason } => {

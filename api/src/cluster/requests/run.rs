@@ -92,7 +92,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     }
 }
 
-/// The project to which all roles of a caller are scoped.
+/// Returns the project if all roles of the caller are scoped to the same one, and `None` otherwise.
 fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
     let mut projects =
         caller.roles.iter().map(|role| policy.projects.split(role).map(|(_, project)| project));
@@ -101,8 +101,8 @@ fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
     projects.all(|project| project == Some(first)).then(|| first.into())
 }
 
-/// Lints the files on another thread, and returns their specs or the findings. That thread keeps `body`,
-/// which owns the lease of its memory.
+/// Lints the files on another thread, and returns their specs or the findings. The thread holds on to `body`, so that
+/// the memory leased for the HTTP request stays reserved until the work ends.
 async fn lint(
     spec: String,
     files: Vec<SpecFile>,

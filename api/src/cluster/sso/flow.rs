@@ -143,8 +143,8 @@ pub(super) async fn user_info(
         .map(Some)
 }
 
-/// Builds the error for a response of the provider that lacks `missing`. `field` reads the fields with the
-/// provider's own reason.
+/// Builds the error for a response of the identity provider that lacks the value named `missing`. The message quotes
+/// the provider's `error` and `error_description`, which `field` looks up in that response.
 fn refused(missing: &str, field: impl Fn(&'static str) -> Option<String>) -> ApiError {
     let reasons = ["error", "error_description"].into_iter().filter_map(field);
     let reasons: Vec<_> = reasons.map(|reason| format!(": {}", quoted(&excerpt(&reason)))).collect();

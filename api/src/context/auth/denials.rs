@@ -49,7 +49,7 @@ pub(crate) fn record_for_denied_write(
 
 /// Writes a denial to the audit log, within the rate limit. The denial stands even if that fails.
 pub(crate) async fn record(api: &Context, denial: RecordDenial) {
-    // Callers without a token must not suppress the records of others.
+    // Callers without a token have a bucket of their own, so that they cannot use up the limit for the others.
     let bucket = if denial.token.is_some() { "write" } else { "sign-in" };
     if api.rates.denials.try_acquire(bucket, Instant::now()) {
         let command = Command::Auth(AuthCommand::RecordDenial(Box::new(denial.shortened())));

@@ -46,8 +46,9 @@ pub(crate) fn may_start(
     }
 }
 
-/// Checks that the caller may start the `request` and `compose` steps of a file that comes with its request, and so has no
-/// ACL of its own. Returns the first `request` step whose type has no spec, and that type.
+/// Checks that the caller may start the `request` and `compose` steps of a spec file that was sent along with its
+/// request, and so has no ACL of its own. If a `request` step names a type that has no spec, returns the name of the
+/// first such step and the type.
 ///
 /// # Errors
 /// A denial.

@@ -30,6 +30,8 @@ struct ReadableProjects {
 }
 
 impl VisibleObjects {
+    /// Finds the projects in which the caller may do `operation`. A caller who may do it in the whole cluster sees all
+    /// objects.
     pub(crate) fn new(state: &State, caller: &Caller, operation: Operation) -> Self {
         let policy = state.auth.policy();
         if authorise(policy, caller, operation, None).is_ok() {

@@ -51,7 +51,7 @@ impl dyn SecretKeys {
         join_all(fetches).await.into_iter().filter_map(|key| key.inspect_err(warn).ok()).collect()
     }
 
-    /// The value of a secret. Only processes and the check of a webhook may get it.
+    /// Decrypts a secret that a user has stored. A secret that Capstan manages itself counts as missing.
     ///
     /// # Errors
     /// See [`SecretError`].

@@ -64,7 +64,7 @@ impl Trends {
         for (site, minutes) in other.sites {
             let merged = self.sites.entry(site).or_default();
             for (minute, measured) in minutes {
-                // A server that was down for a part of the minute has counted fewer.
+                // Keep the higher count, because a server that was down for part of the minute has missed requests.
                 let known = merged.entry(minute).or_insert(measured);
                 if measured.requests > known.requests {
                     *known = measured;
@@ -87,12 +87,13 @@ impl Trends {
 }
 
 impl ServiceTrouble {
-    /// Extends this trouble by one that overlaps it or follows at once, and returns whether it did.
+    /// Merges `later` into this period of trouble if it overlaps it or starts in the next minute. Returns whether it
+    /// did.
     pub fn absorb(&mut self, later: &Self) -> bool {
         if later.first > self.last.saturating_add(1) {
             return false;
         }
-        // The first reason is usually the cause of the others.
+        // Keep the first reason, which usually causes the others, unless `later` turns the trouble into an outage.
         let becomes_outage = later.is_outage && !self.is_outage;
         if becomes_outage || self.reason.is_empty() {
             self.reason.clone_from(&later.reason);

@@ -64,6 +64,7 @@ impl From<MemberRefusal> for ApiError {
     }
 }
 
+/// Explains why too few voters would be left after a removal. `silent` names the remaining voters that are unreachable.
 fn too_few(remaining: usize, silent: &[String]) -> String {
     let voters = match remaining {
         0 => return "no other node can vote".to_owned(),

@@ -87,6 +87,8 @@ pub(crate) struct CreateError {
 }
 
 impl CreateError {
+    /// Adds `location` to the error of a proposal, so that the caller can check there whether the object was created.
+    /// Other errors stay unchanged.
     pub(crate) fn locate(error: ApiError, location: String) -> ApiError {
         match error {
             ApiError::Propose(source) => Self { source, location }.into(),
@@ -105,7 +107,7 @@ impl ApiError {
         }
     }
 
-    /// Whether the newest state may allow an HTTP request that this node denied.
+    /// Whether this denial may be due to stale state on this node, such as a new token that it has not applied yet.
     pub(crate) fn may_be_out_of_date(&self) -> bool {
         matches!(
             self,

@@ -77,6 +77,7 @@ impl From<RequestRefusal> for ApiError {
     }
 }
 
+/// Completes the message "job X does not wait for a decision; ..." with the jobs that do wait.
 fn waiting(awaiting: &[String]) -> String {
     if awaiting.is_empty() {
         "no job of the request does".to_owned()

@@ -59,7 +59,7 @@ impl EventFilter {
         })
     }
 
-    /// Whether the filters for streams match.
+    /// Whether an event passes the filters by kind, request, process and node. `since` is not checked here.
     pub(crate) fn matches(&self, event: &PublicEvent) -> bool {
         self.kinds.has(event)
             && self.request.is_none_or(|request| request_of(event) == Some(request))
@@ -198,7 +198,8 @@ fn host(actual: &ActualRecord) -> Option<NodeId> {
     actual.instance().map(|instance| instance.cell.node)
 }
 
-/// The node that an event is about, or that has its work afterwards.
+/// Returns the node that an event is about. For an event about a request, task or instance, this is the node that it is
+/// assigned to.
 pub(super) fn node_of(event: &PublicEvent) -> Option<NodeId> {
     match event {
         PublicEvent::Node(news) => Some(news.incarnation.node),

@@ -12,7 +12,8 @@ use crate::{
     ops::{events::EventFrame, lrps::shapes},
 };
 
-/// Encodes an event; `None` for those that Diego does not have. `at` is `Some` only under `/cluster/v1`.
+/// Encodes an event in Diego's format, or returns `None` if Diego has no such event. Only streams under `/cluster/v1`
+/// pass the time of the event as `at`.
 pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<EventFrame> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {

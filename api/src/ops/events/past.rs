@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// At most `limit` events that match a filter. Reads a bounded number of rows and bytes, so there may be
-/// fewer although others follow.
+/// Returns a page of at most `limit` events that match a filter. The rows and bytes that it reads are bounded, so a
+/// short page does not mean that no more events follow.
 pub(crate) fn past(
     view: &View,
     filter: &EventFilter,

@@ -33,7 +33,8 @@ impl OutputEnd {
     }
 }
 
-/// The end of a response without `follow` whose first page is `first`.
+/// Decides where a response without `follow` ends: after `tail` lines, or else at the current end of the output.
+/// `first` is the first page of the response.
 pub(crate) async fn end_of(
     output: &dyn InstanceOutput,
     node: NodeId,

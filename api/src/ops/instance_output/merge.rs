@@ -112,6 +112,8 @@ impl Merge {
         Self { output, query, sources, unreachable, names, next_event: 0, now, notices: Vec::new() }
     }
 
+    /// Restores the read positions from a cursor. Each restored source is expected to get new lines up to the time
+    /// `until`.
     fn resume(&mut self, cursor: MergeCursor, until: Timestamp) {
         self.next_event = cursor.next_event;
         let wanted = cursor.sources.into_iter().filter(|((index, _), _)| self.query.indices.contains(index));
@@ -148,6 +150,7 @@ impl Merge {
         Ok(())
     }
 
+    /// Adds the `found` sources, polls all sources, and drops those that have ended.
     fn advance(&mut self, found: BTreeMap<SourceId, Placement>) {
         // A new source starts at its placement, because the cell may still have lines of an instance from long ago.
         let since = self.query.since;

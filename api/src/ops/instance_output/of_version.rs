@@ -121,7 +121,8 @@ impl Run {
     }
 }
 
-/// The first wanted line that is not older than `start`, in log time.
+/// Restricts `from` to the lines written since the log time `start`, with a margin for clock skew. An exact position in
+/// the output stays unchanged.
 pub(crate) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFrom {
     let start = start.map(|start| start.before(CLOCK_SKEW));
     match from {

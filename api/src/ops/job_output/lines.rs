@@ -44,7 +44,8 @@ impl Lines {
         JobOutputPlace { stdout: self.stdout.place, stderr: self.stderr.place }
     }
 
-    /// Skips, without a mark, what cannot be among the last `count` lines before `end`.
+    /// Skips the bytes that are too far before `end` to belong to the last `count` lines. No note about missing output
+    /// is added for them.
     pub(crate) fn skip_to_last(&mut self, count: usize, end: JobOutputPlace) {
         // The first line after the skip may be a fragment, and a line ending has up to two bytes.
         let bytes = count.saturating_add(2).saturating_mul(LINE_BYTES_MAX + 2) as u64;
@@ -52,41 +53,41 @@ impl Lines {
         self.stderr.place = end.stderr.saturating_sub(bytes);
     }
 
-    /// Adds the reason for a gap to each stream that has not reached `end`.
-    pub(crate) fn explain_gap(&mut self, end: JobOutputPlace, reason: &str, to: &mut Vec<JobOutputLine>) {
+    /// Appends a note that lines are missing, with the `reason`, for each stream that has not been read up to `end`.
+    pub(crate) fn explain_gap(&mut self, end: JobOutputPlace, reason: &str, out: &mut Vec<JobOutputLine>) {
         for (lines, end) in [(&mut self.stdout, end.stdout), (&mut self.stderr, end.stderr)] {
             if lines.place < end {
-                lines.finish(to);
-                to.push(JobOutputLine::note(lines.stream, format!("[lines are missing: {reason}]")));
+                lines.finish(out);
+                out.push(JobOutputLine::note(lines.stream, format!("[lines are missing: {reason}]")));
             }
         }
     }
 
-    /// Takes output from the try's node, and adds the lines that end in it.
-    pub(crate) fn take(&mut self, pieces: &[JobOutputPiece], to: &mut Vec<JobOutputLine>) {
+    /// Consumes pieces of output from the try's node, and appends the lines that they complete to `out`.
+    pub(crate) fn take(&mut self, pieces: &[JobOutputPiece], out: &mut Vec<JobOutputLine>) {
         for piece in pieces {
             let lines = match piece.stream {
                 OutputStream::Stdout => &mut self.stdout,
                 OutputStream::Stderr => &mut self.stderr,
             };
-            lines.take(piece.start, &piece.bytes, Some(utc(piece.at)), to);
+            lines.take(piece.start, &piece.bytes, Some(utc(piece.at)), out);
         }
     }
 
-    /// Adds everything that was not read while the try ran.
-    pub(crate) fn take_rest(&mut self, stdout: &Output, stderr: &Output, to: &mut Vec<JobOutputLine>) {
+    /// Consumes the stored output of a finished try, and appends the lines that were not read while it ran to `out`.
+    pub(crate) fn take_rest(&mut self, stdout: &Output, stderr: &Output, out: &mut Vec<JobOutputLine>) {
         for (lines, output) in [(&mut self.stdout, stdout), (&mut self.stderr, stderr)] {
             let kept = output.kept();
             let (start, rest) = rest_of(&kept, lines.place);
-            lines.take(start, rest, None, to);
-            lines.finish(to);
+            lines.take(start, rest, None, out);
+            lines.finish(out);
         }
     }
 
     /// Adds the lines that have no end yet.
-    pub(crate) fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
-        self.stdout.finish(to);
-        self.stderr.finish(to);
+    pub(crate) fn finish(&mut self, out: &mut Vec<JobOutputLine>) {
+        self.stdout.finish(out);
+        self.stderr.finish(out);
     }
 }
 
@@ -95,20 +96,20 @@ impl StreamLines {
         Self { stream, place: 0, at: None, line: Vec::new(), is_after_cr: false }
     }
 
-    /// Splits `bytes`, which begin at offset `start` of the stream, and appends the complete lines to `to`. If bytes
+    /// Splits `bytes`, which begin at offset `start` of the stream, and appends the complete lines to `out`. If bytes
     /// are missing before `start`, it first appends a note with their number.
-    fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
+    fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, out: &mut Vec<JobOutputLine>) {
         // The tail overlaps the log, so skip the bytes that were read before.
         let mut already_read = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
         capstan_model::mutant!("tail-repeats-log", already_read = 0);
         let Some(mut rest) = bytes.get(already_read..) else { return };
         if start > self.place {
-            self.finish(to);
+            self.finish(out);
             let broken_character_bytes = cut_character_bytes(bytes);
             rest = &bytes[broken_character_bytes..];
             self.at = at;
             let missing_bytes = start + broken_character_bytes as u64 - self.place;
-            to.push(JobOutputLine { is_note: true, ..self.line_from_text(cut_mark(missing_bytes)) });
+            out.push(JobOutputLine { is_note: true, ..self.line_from_text(cut_mark(missing_bytes)) });
         }
         self.place = start + bytes.len() as u64;
         self.at = at;
@@ -121,33 +122,33 @@ impl StreamLines {
             }
             match segment.split_last().filter(|(last, _)| ends_line(last)) {
                 Some((line_ending, text)) => {
-                    self.extend(text, to);
+                    self.extend(text, out);
                     let line = mem::take(&mut self.line);
-                    to.push(self.line_from_bytes(&line));
+                    out.push(self.line_from_bytes(&line));
                     self.is_after_cr = *line_ending == b'\r';
                 }
-                None => self.extend(segment, to),
+                None => self.extend(segment, out),
             }
         }
     }
 
-    /// Appends `text` to the unfinished line. While that exceeds [`LINE_BYTES_MAX`], it moves the front to `to` as a
+    /// Appends `text` to the unfinished line. While that exceeds [`LINE_BYTES_MAX`], it moves the front to `out` as a
     /// partial line, cut at a character boundary.
-    fn extend(&mut self, text: &[u8], to: &mut Vec<JobOutputLine>) {
+    fn extend(&mut self, text: &[u8], out: &mut Vec<JobOutputLine>) {
         self.line.extend_from_slice(text);
         while self.line.len() > LINE_BYTES_MAX {
             let cut = whole_characters(&self.line[..LINE_BYTES_MAX]);
             let rest = self.line.split_off(cut);
             let line = mem::replace(&mut self.line, rest);
-            to.push(JobOutputLine { is_partial: true, ..self.line_from_bytes(&line) });
+            out.push(JobOutputLine { is_partial: true, ..self.line_from_bytes(&line) });
         }
     }
 
-    fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
+    fn finish(&mut self, out: &mut Vec<JobOutputLine>) {
         self.is_after_cr = false;
         let line = mem::take(&mut self.line);
         if !line.is_empty() {
-            to.push(self.line_from_bytes(&line));
+            out.push(self.line_from_bytes(&line));
         }
     }
 
@@ -165,7 +166,7 @@ fn ends_line(byte: &u8) -> bool {
     matches!(byte, b'\n' | b'\r')
 }
 
-/// The length without a character that continues after these bytes.
+/// Returns the length of `bytes`, without an incomplete UTF-8 character at the end.
 fn whole_characters(bytes: &[u8]) -> usize {
     match std::str::from_utf8(bytes) {
         Err(error) if error.error_len().is_none() => error.valid_up_to(),

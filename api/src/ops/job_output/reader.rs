@@ -106,14 +106,18 @@ impl TryReader {
         self.has_sent_placeholder = false;
     }
 
-    /// Appends the next lines of the try to `to`: from its node while it runs, and from the archive once it has ended.
+    /// Appends the next lines of the try to `out`: from its node while it runs, and from the archive once it has ended.
     /// Continues an unfinished read of the log first.
-    pub(crate) async fn poll<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<PollOutcome, E>
+    pub(crate) async fn poll<E>(
+        &mut self,
+        view: &View,
+        out: &mut Vec<JobOutputLine>,
+    ) -> Result<PollOutcome, E>
     where
         E: From<ArchiveError> + From<OutputError>,
     {
         if let Some((tail, read_at)) = self.backlog.take() {
-            return Ok(self.catch_up(tail, read_at, view, to).await);
+            return Ok(self.catch_up(tail, read_at, view, out).await);
         }
         let request = self.request;
         let job = self.job;
@@ -124,7 +128,7 @@ impl TryReader {
                 self.take_line_limit();
                 Ok(PollOutcome::Open)
             }
-            TryStage::Running { node, holder } => Ok(self.poll_node((node, holder), view, to).await?),
+            TryStage::Running { node, holder } => Ok(self.poll_node((node, holder), view, out).await?),
             TryStage::Ended => {
                 let archived_tail = archive::read(view.clone(), move |view| {
                     let origin = model::origin_of_try(view, request, job, try_no)?;
@@ -132,7 +136,7 @@ impl TryReader {
                         .map(|log| TryTail::of_ended(view.state(), origin, log)))
                 });
                 let Some(tail) = archived_tail.await? else { return Ok(PollOutcome::Never) };
-                Ok(self.catch_up(tail, Instant::now(), view, to).await)
+                Ok(self.catch_up(tail, Instant::now(), view, out).await)
             }
             TryStage::Never => Ok(PollOutcome::Never),
         }
@@ -142,11 +146,11 @@ impl TryReader {
     pub(crate) async fn poll_fresh(
         &mut self,
         view: &View,
-        to: &mut Vec<JobOutputLine>,
+        out: &mut Vec<JobOutputLine>,
     ) -> Result<PollOutcome, ApiError> {
         let mut view = view.clone();
         loop {
-            match self.poll::<ApiError>(&view, to).await? {
+            match self.poll::<ApiError>(&view, out).await? {
                 PollOutcome::Outdated { index } => {
                     view = self.cluster.read(Consistency::AtLeast(index)).await?;
                 }
@@ -161,13 +165,13 @@ impl TryReader {
         &mut self,
         (node, holder): (NodeId, RequestId),
         view: &View,
-        to: &mut Vec<JobOutputLine>,
+        out: &mut Vec<JobOutputLine>,
     ) -> Result<PollOutcome, OutputError> {
         if node != self.cluster.node_id() && !view.state().allows(versions::MEMBERS) {
             if !self.has_sent_placeholder {
                 self.has_sent_placeholder = true;
                 let text = APPEARS_LATER.to_owned();
-                to.push(JobOutputLine::note(OutputStream::Stdout, text));
+                out.push(JobOutputLine::note(OutputStream::Stdout, text));
             }
             return Ok(PollOutcome::Open);
         }
@@ -180,7 +184,8 @@ impl TryReader {
         };
         match self.output.read(node, selection).await {
             Ok(JobOutputRead::Written(pieces)) => {
-                Ok(self.catch_up(TryTail::of_running((node, holder), pieces), Instant::now(), view, to).await)
+                let tail = TryTail::of_running((node, holder), pieces);
+                Ok(self.catch_up(tail, Instant::now(), view, out).await)
             }
             Ok(JobOutputRead::Ended { index }) => Ok(PollOutcome::Outdated { index }),
             Err(OutputError::Unreachable { .. }) if self.tolerates_unreachable => Ok(PollOutcome::Silent),
@@ -196,7 +201,7 @@ impl TryReader {
         tail: TryTail,
         read_at: Instant,
         view: &View,
-        to: &mut Vec<JobOutputLine>,
+        out: &mut Vec<JobOutputLine>,
     ) -> PollOutcome {
         let can_read_logs_of =
             |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
@@ -218,7 +223,7 @@ impl TryReader {
             let selection = ReadJobLog { request, job: self.job, try_no: self.try_no, after };
             let gap_reason = match self.output.read_log(node, selection).await {
                 Ok(page) if !page.is_empty() => {
-                    self.lines.take(&page, to);
+                    self.lines.take(&page, out);
                     self.backlog = Some((tail, Instant::now()));
                     return PollOutcome::Behind;
                 }
@@ -232,10 +237,10 @@ impl TryReader {
                 }
                 Err(error) => error.message(&view.state().names()),
             };
-            self.lines.explain_gap(tail.start, &gap_reason, to);
+            self.lines.explain_gap(tail.start, &gap_reason, out);
         }
 
-        tail.add_to(&mut self.lines, to);
+        tail.add_to(&mut self.lines, out);
         if tail.has_ended() { PollOutcome::Ended } else { PollOutcome::Open }
     }
 
@@ -248,7 +253,7 @@ impl TryReader {
     }
 
     /// Adds the lines that have no end yet.
-    pub(crate) fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
-        self.lines.finish(to);
+    pub(crate) fn finish(&mut self, out: &mut Vec<JobOutputLine>) {
+        self.lines.finish(out);
     }
 }

@@ -25,6 +25,8 @@ enum Content {
 }
 
 impl TryTail {
+    /// Builds the tail of a running try. `origin` is the node that has the log, and the request that has the job. Each
+    /// stream starts at the offset of its first piece.
     pub(super) fn of_running(origin: (NodeId, RequestId), pieces: Vec<JobOutputPiece>) -> Self {
         let start =
             |stream| pieces.iter().find(|piece| piece.stream == stream).map_or(0, |piece| piece.start);
@@ -67,10 +69,10 @@ impl TryTail {
     }
 
     /// Adds the lines that were not read yet.
-    pub(super) fn add_to(&self, lines: &mut Lines, to: &mut Vec<JobOutputLine>) {
+    pub(super) fn add_to(&self, lines: &mut Lines, out: &mut Vec<JobOutputLine>) {
         match &self.content {
-            Content::Running(pieces) => lines.take(pieces, to),
-            Content::Ended(log) => lines.take_rest(&log.stdout, &log.stderr, to),
+            Content::Running(pieces) => lines.take(pieces, out),
+            Content::Ended(log) => lines.take_rest(&log.stdout, &log.stderr, out),
         }
     }
 }

@@ -79,7 +79,7 @@ pub(crate) async fn find_job(view: &View, request: RequestId, text: &str) -> Res
     Err(error.into())
 }
 
-/// The number of a try that has begun: `named`, or the newest. Zero if the job has not run yet.
+/// Returns the try that the caller has `named`, or else the job's newest try, which is 0 if the job has not run yet.
 ///
 /// # Errors
 /// There is no such request, job or try; or the archive cannot be read.

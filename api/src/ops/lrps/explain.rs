@@ -68,7 +68,7 @@ pub(crate) async fn add_usage_and_pulls(
     }
 }
 
-/// `None` when the LRP has neither a definition nor instances.
+/// Describes an LRP and the state of its instances. Returns `None` if it has neither a definition nor instances.
 pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanation> {
     let desired = state.lrps.desired(guid.as_str());
     let groups = state.lrps.groups_of(guid);
@@ -121,7 +121,7 @@ fn desire(state: &State, desired: &DesiredRecord) -> ExplainedDesire {
     }
 }
 
-/// The names that DNS cannot express. An LRP without ports has no endpoints.
+/// Returns the endpoint names of an LRP that work only over HTTP, because they are not valid DNS labels.
 fn only_http(desired: &DesiredRecord) -> Vec<String> {
     if !desired.definition.has_endpoints() {
         return Vec::new();

@@ -36,7 +36,8 @@ impl LastLines {
         }
     }
 
-    /// Returns the lines. A note at the start stands for those that did not fit.
+    /// Returns the buffered lines. If the size limit dropped some of the wanted lines, a note at the start says how
+    /// many.
     pub(super) fn finish(mut self) -> Vec<JobOutputLine> {
         let missing = self.count.min(self.seen) - self.lines.len();
         if missing > 0

@@ -47,6 +47,8 @@ impl JobOutputQuery {
         Ok(wanted)
     }
 
+    /// Returns the part of the output to read. A search reads all of it even with `tail`, which then counts only the
+    /// lines that pass the filter.
     pub(super) fn read_range(&self) -> ReadRange {
         match &self.tail {
             Some((tail, _)) if !self.filter.is_search() => ReadRange::LastLines(tail.count),
@@ -59,8 +61,8 @@ impl JobOutputQuery {
         self.tail.as_mut().map_or(Ok(()), |(tail, memory)| memory.resize(tail.expected_bytes()))
     }
 
-    /// Encodes the lines that the caller wants. `tail` holds them back until the reader has caught up, and has no
-    /// effect afterwards.
+    /// Filters and encodes lines. With `tail`, it buffers the last lines and returns nothing until the reader has
+    /// caught up. It then returns the buffer, and passes later lines straight through.
     pub(super) async fn select(
         &mut self,
         lines: Vec<JobOutputLine>,

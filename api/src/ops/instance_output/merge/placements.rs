@@ -73,7 +73,8 @@ pub(super) fn grace_period(state: &State, guid: &ProcessGuid) -> Duration {
     Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms) + 2 * CLOCK_SKEW
 }
 
-/// Adds all servers for each index that has crashed so long ago that no event names its cell.
+/// Adds every server that is not lost as a source for each crashed index that has no source in `found`. Such an index
+/// crashed so long ago that no event names its cell.
 pub(super) fn add_servers_for_old_crashes(
     state: &State,
     query: &MergeQuery,
@@ -111,7 +112,7 @@ fn in_events(
     Ok(sightings)
 }
 
-/// The wanted sources that an event names.
+/// Returns the index and node of the instances that an event is about, if `query` selects them.
 fn sources(event: &PublicEvent, query: &MergeQuery) -> Vec<SourceId> {
     let (key, records) = match event {
         PublicEvent::Lrp(

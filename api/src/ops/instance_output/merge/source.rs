@@ -140,7 +140,9 @@ impl MergeSource {
         })
     }
 
-    /// The time before which no unread line belongs; `None` if any time is possible.
+    /// Returns the time up to which this source has been read: no unread line is older. `None` means that an unread
+    /// line may have any time. A source that has caught up or failed returns the maximum, so that it holds back no
+    /// other source.
     pub(super) fn horizon(&self) -> Option<Timestamp> {
         match self.status {
             SourceStatus::Behind => self.lines.last().map(|line| line.at),
@@ -148,11 +150,11 @@ impl MergeSource {
         }
     }
 
-    /// Removes the lines up to the last one that is not after `horizon`.
+    /// Takes the buffered lines up to the last one whose time is at most `horizon`, and returns them.
     pub(super) fn release(&mut self, horizon: Timestamp) -> Vec<OutputLine> {
         let Some(last) = self.lines.iter().rposition(|line| line.at <= horizon) else { return Vec::new() };
         let released = self.lines.drain(..=last).collect();
-        // All other lines are later than the last released one, so their time identifies them.
+        // The remaining lines are all later than `horizon`, so a time is enough to mark where they begin.
         self.first = self.position_by_time();
         released
     }
