@@ -162,7 +162,7 @@ pub(super) fn machine_state(state: &State, node: NodeId) -> MachineState {
     }
 }
 
-/// Why this node does not ask a machine for its host name or its usage history; `None` if it does.
+/// Returns the reason why this node cannot ask `node` for its host name or usage history, or `None` if it can.
 pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Option<String> {
     match machine_state(state, node) {
         _ if node == api.parts.cluster.node_id() => None,
@@ -201,7 +201,7 @@ pub(crate) fn nodes_to_query_for(requests: &[&LiveRequest]) -> Vec<NodeId> {
     called(owners.chain(requests.iter().flat_map(|live| live.runners()))).into_iter().collect()
 }
 
-/// The first [`CALLED_MAX`] different nodes.
+/// Picks the nodes that one HTTP request may call: the first [`CALLED_MAX`] distinct ones.
 pub(crate) fn called(nodes: impl IntoIterator<Item = NodeId>) -> BTreeSet<NodeId> {
     let mut called = BTreeSet::new();
     for node in nodes {

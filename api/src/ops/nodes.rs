@@ -67,7 +67,8 @@ pub(crate) fn in_query(state: &State, text: &str) -> Result<NodeId, InputError> 
     find(state, text).map_err(|_| query::refused("node", text, "is not the name or id of a node"))
 }
 
-/// As [`find`], with the newest names. An id needs no read.
+/// Resolves a path segment, which is a node's id or name. A name is looked up by [`find`] after a linearizable read, so
+/// that a new name is known. An id needs no read.
 pub(crate) async fn resolve(api: &Context, segment: &str) -> Result<NodeId, ApiError> {
     match segment.parse() {
         Ok(id) => Ok(NodeId(id)),
@@ -75,7 +76,8 @@ pub(crate) async fn resolve(api: &Context, segment: &str) -> Result<NodeId, ApiE
     }
 }
 
-/// Replaces a name or node id in the field `cell` of a body by the cell id. Validation rejects what is left.
+/// Rewrites the `cell` field of a request body to a cell id, if it is a node's name or id. Any other value stays
+/// unchanged, and validation rejects it later.
 pub(crate) async fn resolve_cell(api: &Context, field: &mut String) -> Result<(), ApiError> {
     let mut node = cell::resolve(field, |_| None);
     if node.is_none() && !field.is_empty() {

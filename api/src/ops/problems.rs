@@ -36,8 +36,10 @@ pub(crate) fn log_time_ahead(api: &Context) -> Option<Duration> {
     if ahead.as_secs() >= 60 { Some(ahead) } else { None }
 }
 
-/// The first LRPs that visitors cannot reach: those with a host name or a fixed port, and the ingress itself.
+/// Returns up to [`SITES_NAMED`] outages that visitors notice: those of LRPs with a host name or a fixed port, and that
+/// of the ingress itself.
 pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall: Timestamp) -> Vec<Outage> {
+    // A restored cluster runs nothing on purpose until it is released.
     if state.is_held() {
         return Vec::new();
     }
@@ -50,15 +52,16 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
     sites.take(SITES_NAMED).collect()
 }
 
-/// Lists the LRPs that may be down: those that lack an instance, and idle sites. The proxy is always listed,
-/// because it lacks no instance once its machines are gone.
+/// Lists the LRPs that may be down: those with an instance that does not run, and idle sites. The proxy is always
+/// listed, because once all its machines are gone, it has no instance that could count as down.
 pub(super) fn possibly_down(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
     let others = state.lrps.down_after(None).chain(state.lrps.idle_sites());
     proxy.into_iter().chain(others.filter(|lrp| !is_proxy(state, &lrp.guid)))
 }
 
-/// The sites that need an LRP. All of them need the proxy.
+/// Returns the sites that depend on an LRP: its own, or all visible sites if it is the ingress proxy. There are none
+/// while the ingress is disabled.
 fn hosts(state: &State, desired: &DesiredRecord, is_visible: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let sites_of = |desired| routes::of(&state.lrps, desired).flatten().map(|route| route.site.to_string());
     if state.certificates.config().is_none() {

@@ -42,7 +42,7 @@ pub(crate) fn list(state: &State, specs: &Specs, visible: &VisibleObjects) -> Se
     SecretList { secrets: state.secrets.iter().filter(|(name, _)| is_shown(name)).map(entry).collect() }
 }
 
-/// Refuses the removal of a secret without which something would fail.
+/// Refuses to remove a secret that something still needs. The error lists those users.
 pub(crate) fn check_unused(state: &State, specs: &Specs, name: &SecretName) -> Result<(), InputError> {
     let all_users = users::all(state, specs).remove(name).unwrap_or_default();
     let users = describe(all_users.iter().filter(|user| user.prevents_removal()));

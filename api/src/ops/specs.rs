@@ -57,7 +57,8 @@ pub(crate) fn project_version_to_wire(
     SpecsVersion { pushed_by, file_count: sizes().count() as u64, bytes: sizes().sum(), ..to_wire(version) }
 }
 
-/// The newest version with the id in a path: the whole id, its first digits, or `current`.
+/// Finds the version of the specs that a path segment names: a whole id, a prefix of one, or `current`. If several
+/// versions have the same id, it returns the newest.
 pub(crate) fn find<'a>(store: &'a SpecStore, named: &str) -> Result<&'a VersionRecord, InputError> {
     let named = decode_segment(named)?;
     let unknown =

@@ -51,7 +51,7 @@ impl Workload {
         }
     }
 
-    /// The node on which an event shows the workload.
+    /// Returns the node that ran this workload according to `event`, or `None` if the event names none for it.
     fn host_in(&self, event: &PublicEvent) -> Option<NodeId> {
         match (self, event) {
             (Self::Task(guid), PublicEvent::Task(TaskNews::Changed { task, cell, .. }))
@@ -70,7 +70,7 @@ impl Workload {
         }
     }
 
-    /// The nodes of its present records.
+    /// Returns the nodes on which the current state has the workload.
     fn hosts(&self, state: &State) -> Vec<NodeId> {
         match self {
             Self::Lrp(guid) => {
@@ -90,7 +90,8 @@ pub(crate) async fn on_node(api: &Context, state: &State, node: NodeId) -> Optio
     fetch_stopping_work(api, state, node, None).await
 }
 
-/// Asks the nodes on which the workload has run lately. Workers are too many to ask them all.
+/// Returns the processes of a workload that are still stopping. It asks only the nodes that have run the workload
+/// lately, because there are too many workers to ask them all.
 pub(crate) async fn of_workload(
     api: &Context,
     view: &View,

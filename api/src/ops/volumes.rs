@@ -71,7 +71,8 @@ pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume
     others.chain(lost().filter(|(name, _)| is_set_aside(name.as_str())))
 }
 
-/// The volumes that single instances have left, each with a description. Those of removed nodes count as lost instead.
+/// Returns the volumes that stayed behind when their instance moved to another node, each with a description. Volumes
+/// on removed nodes are left out, because they count as lost.
 pub(crate) fn left_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, String)> {
     let left = state
         .volumes

@@ -14,6 +14,7 @@ use super::{lrps::shapes::placement_error, machines, problems::is_away};
 const LISTED_MAX: usize = 20;
 const NAMED_MAX: usize = 3;
 
+/// Lists the operations of the cluster that are waiting for something, at most [`LISTED_MAX`] of each kind.
 pub(crate) fn all(state: &State, now: Timestamp) -> Vec<ClusterWait> {
     let unavailable =
         state.lrps.unschedulable_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));

@@ -49,8 +49,8 @@ impl LaterFields {
         self.apply_to_action(name, action, &sent)
     }
 
-    /// Adds the later fields in `sent` to an action and to those inside it. `place` is its path, for error
-    /// messages.
+    /// Copies the fields that Diego added after the Receptor from the raw JSON in `sent` to an action and its nested
+    /// actions. `place` is the path of the action, for error messages.
     fn apply_to_action(
         &mut self,
         place: &str,

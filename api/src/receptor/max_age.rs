@@ -6,7 +6,8 @@ use crate::http::error::lrps::LrpRefusal;
 
 const DIRECTIVE: &str = "max-age=";
 
-/// Reads the seconds; `None` is for ever. Zero and a missing header also mean for ever.
+/// Reads the seconds from `Cache-Control: max-age=N`. Returns `None`, which means no expiry, for zero and for a missing
+/// header.
 ///
 /// # Errors
 /// No line begins with `max-age=`, or the value is not a number of seconds below 2^32. Diego misreads

@@ -34,7 +34,8 @@ use crate::{
     },
 };
 
-/// Proposes a client's command. Responds with `done`, or with the refusal and the log index that refused.
+/// Proposes a client's command. Responds with `done` if it succeeds, and with the rejection otherwise. Both responses
+/// carry the log index of the command.
 async fn propose(
     api: &Context,
     head: &RequestHead<'_>,

@@ -43,16 +43,17 @@ impl PageQuery {
     /// Responds with one page of the elements. Each element comes with its name for `?after=`.
     pub(super) fn response<T: Serialize>(&self, elements: impl Iterator<Item = (String, T)>) -> Response {
         let mut elements = elements.peekable();
-        let mut last = None;
+        // The page is encoded one element at a time, so the last name is noted on the way. The next page starts there.
+        let mut last_name = None;
         let page = elements.by_ref().take(self.limit.unwrap_or(usize::MAX)).map(|(name, element)| {
-            last = Some(name);
+            last_name = Some(name);
             element
         });
         let mut response = response::json_list(page);
-        if let Some(last) = last
+        if let Some(last_name) = last_name
             && elements.peek().is_some()
         {
-            let next = HeaderValue::try_from(last).expect("guids and indices are legal in a header");
+            let next = HeaderValue::try_from(last_name).expect("guids and indices are legal in a header");
             response.headers_mut().insert(NEXT, next);
         }
         response

@@ -27,6 +27,7 @@ pub(crate) fn parse_if_match(headers: &HeaderMap) -> Result<Option<ModificationT
     })
 }
 
+/// Parses an entity tag of the form `"<uuid>/<index>"`. Refuses another spelling of the UUID, and an index with a sign.
 fn parsed(tag: &str) -> Option<ModificationTag> {
     let (epoch, index) = tag.strip_prefix('"')?.strip_suffix('"')?.split_once('/')?;
     let bits = u128::from_str_radix(&epoch.replace('-', ""), 16).ok()?;

@@ -29,8 +29,8 @@ pub(crate) struct RouteMatch {
 }
 
 impl RouteMatch {
-    /// The permission that the request needs: that of its route, unless the project of a volume lets more callers
-    /// remove the volume.
+    /// Returns the permission that the HTTP request needs, which is usually that of its route. The exception is the
+    /// removal of a volume: the volume's project may allow it to callers other than admins.
     pub(crate) fn permission(&self, state: &State) -> Permission {
         match (self.route.permission, self.route.scoped) {
             (Permission::Granted(Operation::Administer), ProjectAccess::Path(ObjectKind::Volume)) => {
@@ -109,7 +109,8 @@ where
     }
 }
 
-/// Extracts the segment at `depth`, and matches the rest.
+/// Builds the filter for routes whose segment at `depth` is a parameter. It matches the rest of the path, and stores
+/// the segment in the parameters of the match.
 fn parameter(
     routes: &[&'static Route],
     depth: usize,

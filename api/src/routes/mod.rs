@@ -198,7 +198,7 @@ const fn delete(id: &'static str, path: &'static str, needs: Permission, descrip
 }
 
 impl Route {
-    /// A row without a handler. It responds with 410 until [`Self::by`] adds one.
+    /// Creates a route without a handler. It responds with 410 unless [`Self::by`] sets one.
     const fn new(
         method: &'static str,
         id: &'static str,

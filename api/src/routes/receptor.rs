@@ -226,7 +226,7 @@ fn event(schemas: &mut SchemaGenerator) -> Schema {
     json_schema!({ "anyOf": lrp_events(schemas) })
 }
 
-/// The forms of that data.
+/// Returns the schemas that the data of an LRP event can have.
 pub(super) fn lrp_events(schemas: &mut SchemaGenerator) -> [Schema; 4] {
     [
         schemas.subschema_for::<DesiredLrpEvent>(),

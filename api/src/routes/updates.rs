@@ -92,7 +92,8 @@ pub(super) const ROUTES: &[Route] = &[
     .by(serve!(|api, call| rebalance::rebalance(api, call.head, &call.body).await)),
 ];
 
-/// An HTTP request that changes the update of an LRP.
+/// Adds to a route what all routes that change the update of an LRP share: the `If-Match` condition, the `ETag` header
+/// and the statuses.
 const fn update(route: Route) -> Route {
     const APPLIED: &[(u16, Content)] = &[(202, json::<LrpApplied>())];
     const CONDITION: &[Parameter] = &[IF_VERSION];

@@ -76,6 +76,7 @@ impl Activity {
         }
     }
 
+    /// Switches to `phase`, and starts its timeout.
     pub(super) fn enter(&self, phase: ConnectionPhase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
         // `Serving` has no time limit.
@@ -129,18 +130,22 @@ impl Activity {
         self.since.store(since, Ordering::Relaxed);
     }
 
+    /// Records that bytes have arrived. On an idle connection they begin the head of a request. Later bytes do not
+    /// extend the timeout.
     fn note_read(&self) {
         if self.phase() == ConnectionPhase::Idle {
             self.enter(ConnectionPhase::Head);
         }
     }
 
+    /// Records that bytes of a response were written, which restarts the timeout.
     fn note_written(&self) {
         if matches!(self.phase(), ConnectionPhase::Answering | ConnectionPhase::Streaming) {
             self.touch();
         }
     }
 
+    /// Records a flush, which completes a response that is not streamed.
     fn note_flushed(&self) {
         if self.phase() == ConnectionPhase::Answering {
             self.enter(ConnectionPhase::Idle);
@@ -156,6 +161,7 @@ pub(super) trait ResetOnClose {
 
 impl ResetOnClose for TcpStream {
     fn close_with_reset(&self, wanted: bool) -> io::Result<()> {
+        // A linger time of zero makes closing the socket send a reset. `None` restores the normal close.
         #[expect(
             deprecated,
             reason = "it blocks only for times above zero, and nothing else takes a zero back"
@@ -180,8 +186,8 @@ impl<S: ResetOnClose> WatchedStream<S> {
         Self { stream, activity, closes_with_reset: false, drain_bytes_left: REST_BYTES_MAX }
     }
 
-    /// Makes the connection close with a reset while its end would mark the end of a response. So the client can
-    /// tell a broken response from a complete one.
+    /// Makes closing the connection send a reset while a response is being sent whose end only the close would mark.
+    /// The client can then tell a broken response from a complete one.
     fn update_reset_on_close(&mut self) {
         let wanted = self.activity.is_open_ended.load(Ordering::Relaxed);
         if wanted != self.closes_with_reset {
@@ -194,8 +200,8 @@ impl<S: ResetOnClose> WatchedStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> WatchedStream<S> {
-    /// Reads and drops the rest of a body until the client closes. Closing on unread bytes resets the
-    /// connection, and the reset overtakes the response.
+    /// Reads and discards the rest of a request body, until the client closes or `drain_bytes_left` is used up. Closing
+    /// with unread bytes would reset the connection, and the client could lose the response.
     fn poll_drain_body(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut dropped = [0; 16 * 1024];
         loop {
@@ -297,8 +303,8 @@ impl<B: Body> WatchedBody<B> {
         Self { body, sender: Sender::Client, has_ended: false, activity }
     }
 
-    /// The body of a response. Until it is dropped, the connection is streaming. `open_ended`: the end of the
-    /// connection marks the end of the body.
+    /// Wraps the body of a streamed response. The connection is in the streaming phase until the body is dropped.
+    /// `open_ended` means that only closing the connection marks the end of the body.
     pub(super) fn streamed(body: B, activity: Arc<Activity>, open_ended: bool) -> Self {
         activity.enter(ConnectionPhase::Streaming);
         activity.is_open_ended.store(open_ended, Ordering::Relaxed);

@@ -240,7 +240,7 @@ fn respond_busy(stream: TcpStream) {
     tracing::debug!(error, "a connection was refused: the node has too many");
 }
 
-/// Pauses after an error of this machine. An error of one connection needs no pause.
+/// Pauses after a failed `accept`, unless the error concerns only that one connection.
 async fn back_off_after(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted) {

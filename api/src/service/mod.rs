@@ -96,7 +96,8 @@ impl Api {
         Box::pin(samples::take(&self.context))
     }
 
-    /// Whether a node still stops processes whose records are gone, or has yet to say so.
+    /// Whether a node is still stopping processes that the state has no record of. Also true while the node has not
+    /// reported on them yet.
     pub fn is_stopping_work(&self, node: NodeId) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let view = self.context.parts.cluster.view();

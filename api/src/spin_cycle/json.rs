@@ -31,7 +31,7 @@ impl JsonLayout {
         }
     }
 
-    /// Some elements of a list, with separators.
+    /// Encodes elements as a JSON list without its brackets, so that a long list can be sent in pieces.
     pub(crate) fn encode_elements(self, elements: &[impl Serialize]) -> Vec<u8> {
         let (begin, _, end) = self.list_delimiters();
         let mut list = encode(&elements, self);

@@ -34,7 +34,8 @@ struct UnmatchedReasons<'a> {
 }
 
 impl<'a> UnmatchedReasons<'a> {
-    /// The status of a job that no available machine can host, or whose machine is away.
+    /// Returns the status of a job that waits for a machine, because its own is away or because none meets its needs.
+    /// Returns `None` for any other job.
     fn status(&mut self, live: &'a LiveRequest, place: JobPlace) -> Option<String> {
         let state = self.state;
         let reason = state.why_detached(live, place).or_else(|| {

@@ -43,8 +43,9 @@ fn parameter(input: &PageInput, name: &str) -> String {
     query::first(&input.query, name).map(Cow::into_owned).unwrap_or_default()
 }
 
+/// Describes whether the reader may do `operation` in the whole cluster, and in which projects.
 fn right(input: &PageInput, operation: Operation) -> Right {
-    // The specs of most requests have no ACL.
+    // Assume an empty ACL, because the specs of most requests have none.
     let acl = Acl::default();
     let refused = input.missing_role(operation, Some(&acl), None);
     let project_names = input.policy().projects.iter().map(|(name, _)| name.to_string());

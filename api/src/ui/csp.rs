@@ -15,7 +15,8 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 );
 const NOT_STORED: HeaderValue = HeaderValue::from_static("no-store");
 
-/// Adds the headers to a response under `/ui`. Only files whose names have a hash may be stored.
+/// Adds the security headers to a response under `/ui`. It also forbids caching, unless the response has its own
+/// `Cache-Control`, as assets with a hash in their names do.
 pub(crate) fn add_security_headers(response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, POLICY);

@@ -142,7 +142,7 @@ pub(super) fn types(view: &View, events: &[PastEvent]) -> Result<Types, LoadErro
     Ok(requests.map(|request| (request.id.to_string(), request.request_type.to_string())).collect())
 }
 
-/// The args of the requests that were created, changed or ended.
+/// Returns the args of each request that one of the `request_*` events is about, by the id of the request.
 fn args(cache: &RequestCache, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
     let request_events = events.iter().filter(|event| event.event.starts_with("request_"));
     let listed = cache.list(view, &requests(view, request_events)?)?.into_iter();

@@ -168,7 +168,8 @@ fn count_steps(steps: &RequestOutline) -> JobCounts {
     }
 }
 
-/// Whether an author wrote the job at each of `len` places.
+/// Returns a flag for each of the `len` jobs of a chain: true if the job is a step that the spec's author wrote, and
+/// false if Capstan added it.
 fn authored(len: usize, outline: &Outline) -> Box<[bool]> {
     let mut authored = vec![false; len];
     for step in outline.steps.iter().filter(|step| step.kind == StepKind::Job) {
@@ -177,7 +178,8 @@ fn authored(len: usize, outline: &Outline) -> Box<[bool]> {
     authored.into()
 }
 
-/// Counts the jobs that an author wrote. `states` has those of all jobs by place.
+/// Counts the jobs that the spec's author wrote, by state. `authored` and `states` both have one entry for each job of
+/// the chain, in the same order.
 fn count(authored: &[bool], states: impl Iterator<Item = JobState>) -> JobCounts {
     let mut jobs = JobCounts::default();
     for (_, state) in authored.iter().zip(states).filter(|(is_authored, _)| **is_authored) {

@@ -135,6 +135,7 @@ pub(crate) struct PageInput {
 impl PageInput {
     fn new(ui: Arc<Ui>, view: View, caller: Caller, query: String, is_asked: bool) -> Self {
         let api = Arc::clone(&ui.api);
+        // Round the time down to whole seconds.
         let now = utc(Timestamp(api.parts.clock.wall().as_secs() * 1_000_000_000));
         let [objects, requests] = [Operation::Read, Operation::ReadRequests]
             .map(|operation| VisibleObjects::new(view.state(), &caller, operation));

@@ -66,7 +66,8 @@ pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> 
     }))
 }
 
-/// The view of a server, and the best status of all servers; `None` for a worker.
+/// Returns what a server reports about itself, and the cluster status of the best-informed server, usually the leader.
+/// Returns `None` for a worker.
 async fn server(input: &PageInput, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
     if input.view.state().is_worker(node) {
         return None;

@@ -211,7 +211,8 @@ impl OpenPage {
         self.update_from(known, ui)
     }
 
-    /// The newest version, with the present condition of this node.
+    /// Builds the update for a browser from the newest version of the page. If the condition of this node has changed,
+    /// it first renders the notices again.
     fn update_from(&self, newest: &mut NewestVersion, ui: &Arc<Ui>) -> PageUpdate {
         let condition = ui.watch.condition(&ui.api);
         if condition != newest.condition {
@@ -231,7 +232,8 @@ impl OpenPage {
 }
 
 impl NewestVersion {
-    /// Whether the page would look the same now. Notes the newer state, so that the old one can be freed.
+    /// Whether the page would look the same if it were rendered now. If so, it keeps the current state for the next
+    /// comparison, so that the old state can be freed.
     fn is_current(&mut self, screen: &Screen, api: &Context) -> bool {
         if self.refreshes_at.is_some_and(|at| at <= Instant::now()) {
             return false;

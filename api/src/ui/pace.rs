@@ -23,10 +23,12 @@ impl RenderThrottle {
         Self(Mutex::new(Instant::now()))
     }
 
-    /// Waits for the turn of a rendering that takes about `cost`, on a node with `open` pages. Callers get
-    /// their turns in order.
+    /// Waits until a page may be rendered. Callers get their turns in order. `cost` is the expected time of the
+    /// rendering, and `open` is the number of open pages on this node.
     pub(super) async fn wait_for_turn(&self, cost: Duration, open: usize) {
         let open = u32::try_from(open).unwrap_or(u32::MAX).max(1);
+        // The pause after this turn limits rendering to 1/SHARE of a core, but lets every open page get a turn within
+        // TURN_WITHIN.
         let pause = (cost * SHARE).min(TURN_WITHIN / open);
         let mut free_at = self.0.lock().await;
         sleep_until(*free_at).await;

@@ -113,7 +113,8 @@ impl Screen {
         }
     }
 
-    /// The operation that its readers must be allowed to do, as for the calls with the same data.
+    /// Returns the operation that a reader of this page must be allowed to do. It is the same as for the API calls that
+    /// return the page's data.
     fn required_operation(&self) -> Operation {
         match self {
             Self::Requests | Self::Request(_) | Self::Start(_) | Self::Triggers | Self::Access => {
@@ -191,7 +192,8 @@ impl Screen {
                     || now.specs != before.specs
             }
             Self::Requests => {
-                // With `?start`, the page lists the requests that the specs define. Its field also finds names.
+                // With `?start`, the page lists the requests that the specs define. Its search field also finds the
+                // names of LRPs, tasks and machines.
                 let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());
                 let has_same_names = names(now) == names(before) && now.labels.is_unchanged(&before.labels);
                 requests_changed() || now.specs != before.specs || !has_same_names

@@ -24,6 +24,7 @@ impl<K, T> Default for Recent<K, T> {
 }
 
 impl<K: Ord, T> Recent<K, T> {
+    /// Returns a cached value. A value from the old generation moves to the new one, so that it is not evicted next.
     pub(super) fn get(&self, key: K) -> Option<Arc<T>> {
         let mut generations = self.lock();
         if let Some(known) = generations.new.get(&key) {
@@ -43,6 +44,8 @@ impl<K: Ord, T> Recent<K, T> {
 }
 
 impl<K: Ord, T> Generations<K, T> {
+    /// Adds a value to the new generation. If that is full, it first replaces the old generation, whose values are
+    /// evicted.
     fn add(&mut self, key: K, value: Arc<T>) -> Arc<T> {
         if self.new.len() >= REMEMBERED_MAX {
             self.old = std::mem::take(&mut self.new);

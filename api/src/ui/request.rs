@@ -107,7 +107,8 @@ pub(super) fn format_of(policy: &RequestPolicy) -> SpecFormat {
     }
 }
 
-/// The ACL that decides about changes of a request. Without specs, only admins may make them.
+/// Returns the ACL that decides who may change a request. Returns `None` if the specs are unavailable, so that only
+/// admins may.
 pub(super) fn acl(
     input: &PageInput,
     specs: Option<&Specs>,
@@ -199,7 +200,8 @@ fn why_not_retriable(view: &View, request: RequestId) -> Result<Option<String>, 
     })
 }
 
-/// The caller of the last change that stopped, paused or resumed a request. A stop is always the last one.
+/// Searches the audit log for the caller who stopped a request. Pauses and resumes are logged as the same operation,
+/// but the newest record of a stopped request is always its stop.
 fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadError> {
     let wanted = AuditFilter { operation: Some(Operation::Stop), ..AuditFilter::default() };
     let page = audit::page(view, &wanted, STOPS_MAX)?;

@@ -146,7 +146,7 @@ fn parse_cursor(query: &str, name: &str) -> Result<Option<ArchiveCursor>, InputE
 }
 
 impl RequestSearch {
-    /// Reads the text in the field. The error is a message for its reader.
+    /// Parses the text of the search field. The error is a message for the user.
     fn read(find: &str, now: UtcTime) -> Result<Self, String> {
         Ok(match Search::parse(find, now)? {
             Search::Id(id) => Self::WithIds(RequestId::beginning_with(&id)),

@@ -28,7 +28,8 @@ impl PageInput {
             || project.is_some_and(|project| is_granted(self.policy(), &self.caller, operation, acl, project))
     }
 
-    /// The roles that the reader lacks, unless [`Self::may`] holds. For `Action::refused`.
+    /// Returns a message with the roles that would allow `operation`, or `None` if the reader may do it. Pages show it
+    /// as `Action::refused`.
     pub(super) fn missing_role(
         &self,
         operation: Operation,

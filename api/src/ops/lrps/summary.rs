@@ -16,8 +16,8 @@ use capstan_types::cluster::LrpSummary;
 
 use crate::context::VisibleObjects;
 
-/// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
-/// node: log time does not advance while nobody writes.
+/// Summarises up to `limit` visible LRPs whose guids come after `after`. With `only_problems`, it skips those without a
+/// [`Summary::problem`]. It needs this node's `wall` clock, because log time does not advance while nobody writes.
 pub(crate) fn summaries(
     state: &State,
     visible: &VisibleObjects,
@@ -31,7 +31,7 @@ pub(crate) fn summaries(
     let summary = |desired: &Arc<DesiredRecord>| to_wire(state, desired, &lrps.summary(desired, now));
     let is_visible = |desired: &&Arc<DesiredRecord>| visible.has(ObjectKind::Lrp, desired.guid.as_str());
     if only_problems {
-        // An LRP whose instances all run has no problem, and costs nothing here.
+        // Visit only the LRPs with an instance that does not run. The others cannot have a problem.
         let down = lrps.down_after(after).filter(is_visible).map(summary);
         down.filter(|summary| !summary.problem.is_empty()).take(limit).collect()
     } else {
@@ -53,7 +53,7 @@ pub(crate) fn to_wire(state: &State, desired: &DesiredRecord, summary: &Summary<
     }
 }
 
-/// Why an instance does not run, without a time: the text stays the same until the record changes.
+/// Explains why an instance does not run. The message contains no time, so it stays the same until the record changes.
 pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> String {
     let index = key.index;
     let status = match &actual.phase {

@@ -41,8 +41,9 @@ pub(crate) fn waiting_or_failed(
     })
 }
 
+/// Describes the last update of an LRP, unless it has completed without a failure.
 fn to_wire(state: &State, guid: &str, rollout: &Rollout) -> Option<LrpUpdate> {
-    // Most updates are complete, and cost nothing here.
+    // Most updates are complete, so check this before building the description.
     if rollout.stage == RolloutStage::Complete && rollout.failed.is_none() {
         return None;
     }
@@ -56,7 +57,7 @@ fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
         RolloutStage::Canaries => rollout.waits_since.is_some(),
         RolloutStage::Halted => true,
         RolloutStage::Rolling | RolloutStage::Complete => {
-            // A failure of the wanted version itself halts the update.
+            // Only a failure that was reverted counts here. A failure of the wanted version halts the update.
             let failed = rollout.failed.as_ref().filter(|failed| failed.version != rollout.wanted);
             failed.is_some_and(|failed| failed.at > failed_since)
         }

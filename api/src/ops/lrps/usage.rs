@@ -12,8 +12,8 @@ use futures::future::join_all;
 
 use crate::context::Context;
 
-/// The resources that the instances of an LRP use now, by index. If an index has two instances, the running
-/// one counts. The result omits instances on other nodes, and those whose cell does not respond.
+/// Measures the current resource usage of an LRP's instances on `nodes`, by index. If an index has two instances, the
+/// running one counts. Instances whose cell does not respond are left out.
 pub(crate) async fn uses(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>) -> BTreeMap<u32, InstanceUse> {
     let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
     let view = api.parts.cluster.view();

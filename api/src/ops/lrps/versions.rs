@@ -69,7 +69,7 @@ fn stage(rollout_stage: RolloutStage, waits_for_promotion: bool, has_failed: boo
     match rollout_stage {
         RolloutStage::Canaries if waits_for_promotion => UpdateStage::Waiting,
         RolloutStage::Canaries => UpdateStage::Canaries,
-        // An update that a caller begins clears the last failure.
+        // Starting an update clears the last failure, so a rollout that still has one is a revert.
         RolloutStage::Rolling if has_failed => UpdateStage::Reverting,
         RolloutStage::Rolling => UpdateStage::Rolling,
         RolloutStage::Complete => UpdateStage::Complete,

@@ -139,7 +139,8 @@ pub(crate) async fn propose(
 pub(crate) struct Rebuilds(u32);
 
 impl Rebuilds {
-    /// Whether to build the request again. This node has already applied the new specs.
+    /// Whether to build the request again, because the cluster rejected it as built from outdated specs. If so, it
+    /// counts the rebuild. This node has applied the rejection, so it already has the new specs.
     pub(crate) fn should_rebuild(&mut self, committed: &CommittedReply) -> bool {
         let is_old = matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. }));
         let is_due = is_old && self.0 < REBUILDS_MAX;
@@ -148,7 +149,8 @@ impl Rebuilds {
         is_due
     }
 
-    /// Whether this node has refused a request by specs that a push had already replaced.
+    /// Whether to try again after this node has refused to build a request. That is the case if a push has replaced the
+    /// specs that it `used`, and the limit of rebuilds is not reached.
     async fn should_rebuild_after_refusal(&mut self, api: &Context, used: Option<SpecsId>) -> bool {
         self.0 += 1;
         if self.0 > REBUILDS_MAX {
@@ -165,7 +167,7 @@ pub(crate) fn type_and_args(head: &RequestHead<'_>, body: &[u8]) -> Result<(Stri
     Ok((kind, args_of(&args)))
 }
 
-/// Builds a request, within a bound that counts from the start of the call.
+/// Builds a request. Gives up [`CREATE_WAIT_MAX`] after `started`, the start of the API call.
 pub(crate) async fn build_in_time(
     parts: &ApiParts,
     in_use: VersionedSpecs,
@@ -174,7 +176,7 @@ pub(crate) async fn build_in_time(
 ) -> Result<BuiltRequest, InputError> {
     let wait_max = CREATE_WAIT_MAX;
     let VersionedSpecs { specs, version } = in_use;
-    // Both are large, and each caller would copy them as a part of its own future.
+    // Box the state and the future. Both are large, and would otherwise enlarge the future of every caller.
     let state = Box::new(parts.cluster.view().state().clone());
     let built = Box::pin(build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state));
     let built = timeout_at(started + wait_max, built).await;
@@ -236,14 +238,11 @@ pub(crate) fn args_of(args: &serde_json::Map<String, serde_json::Value>) -> Json
     args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()
 }
 
+/// Generates a random job id of four base-62 digits.
 fn generate_job_id(entropy: &dyn Entropy) -> JobId {
-    let mut bits = entropy.u64();
-    let mut digit = || {
-        let digit = JOB_ID_DIGITS[(bits % 62) as usize];
-        bits /= 62;
-        digit
-    };
-    JobId([digit(), digit(), digit(), digit()])
+    let bits = entropy.u64();
+    let digit = |position: u32| JOB_ID_DIGITS[(bits / 62_u64.pow(position) % 62) as usize];
+    JobId([0, 1, 2, 3].map(digit))
 }
 
 #[cfg(test)]

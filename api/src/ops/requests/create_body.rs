@@ -137,15 +137,17 @@ impl<'de> Deserialize<'de> for Members<'de> {
     }
 }
 
+/// Words a syntax error with a byte offset, as Spin Cycle does, in place of serde's line and column.
 fn syntax_error(body: &[u8], error: &serde_json::Error) -> InputError {
-    let before: usize =
+    let line_start: usize =
         body.split_inclusive(|b| *b == b'\n').take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default();
-    refused(format!("Syntax error: offset={}, error={text}", before + error.column()))
+    refused(format!("Syntax error: offset={}, error={text}", line_start + error.column()))
 }
 
-/// `value` is a part of `body` with the wrong type. The offset is the one that Go's decoder reports.
+/// Builds the error for a `value` of the wrong type, with the offset that Go's decoder would report: after the opening
+/// bracket of an object or array, and after the end of any other value. `value` must be a slice of `body`.
 fn type_error(body: &[u8], value: &RawValue, expected: &str, field: &str) -> InputError {
     let start = value.get().as_ptr().addr() - body.as_ptr().addr();
     let (got, offset) = match value.get().as_bytes().first() {

@@ -52,8 +52,8 @@ pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
     Ok(RequestQuery { filter: to_model_filter(wanted), page: page(after, limit, offset) })
 }
 
-/// The same filter for the model; `None` when no request can ever match. The result does not say which part
-/// of the list to show.
+/// Converts a filter of the API to one of the model, without its paging. Returns `None` if no request can match,
+/// because the filter names only states that the model does not have.
 pub(crate) fn to_model_filter(wanted: RequestFilter) -> Option<Filter> {
     let known = wanted.states.iter().filter_map(|state| RequestState::from_name(state.name()));
     let mut states: Vec<_> = known.collect();
@@ -125,6 +125,7 @@ fn parse_time(name: &str, text: &str) -> Result<UtcTime, InputError> {
     })
 }
 
+/// Parses a non-negative integer. The error imitates that of Go's `strconv.ParseUint`.
 fn count(name: &str, text: &str) -> Result<u64, InputError> {
     let has_only_digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let parsed =
@@ -146,7 +147,8 @@ mod go_time {
     /// The layout up to the fraction. Digits stand for any digits.
     const ELEMENTS: [&str; 11] = ["2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05"];
 
-    /// The unread text, and the first element of the layout that it does not match.
+    /// Compares `text` with Go's time layout. Returns the rest of `text` from the first mismatch on, and the element of
+    /// the layout that was expected there. If date and time match, the time zone is blamed.
     pub(crate) fn first_mismatch(text: &str) -> (&str, &'static str) {
         let mut rest = text;
         for element in ELEMENTS {
@@ -160,11 +162,11 @@ mod go_time {
         (fraction.unwrap_or(rest), "Z07:00")
     }
 
+    /// Whether `given` has the shape of a layout element: a digit for each digit, and the same character elsewhere.
     fn matches(given: &str, element: &str) -> bool {
-        given
-            .bytes()
-            .zip(element.bytes())
-            .all(|(g, e)| if e.is_ascii_digit() { g.is_ascii_digit() } else { g == e })
+        given.bytes().zip(element.bytes()).all(|(byte, expected)| {
+            if expected.is_ascii_digit() { byte.is_ascii_digit() } else { byte == expected }
+        })
     }
 }
 

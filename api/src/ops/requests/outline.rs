@@ -162,6 +162,8 @@ impl Items<'_> {
         }
     }
 
+    /// Describes what a job waits for. If no machine meets its needs, the description says why. That reason is cached,
+    /// because finding it searches the machines.
     fn wait(&mut self, wait: Waits) -> JobWait {
         if let Waits::Host(needs, _) = &wait
             && let Some(reason) =

@@ -39,8 +39,9 @@ pub(crate) fn summary(summary: &RequestSummary, nodes: &Nodes) -> wire::Request 
     }
 }
 
-/// Counts the finished jobs, but never all of them for a failed or stopped request. Steps that fail before
-/// `finally` count as complete, so that it runs, and `spinc` must not show 100% for them.
+/// Counts the finished jobs. For a failed or stopped request the count stays below the total, so that `spinc` does not
+/// show 100%. It could reach the total otherwise, because a step that fails counts as complete in order to let
+/// `finally` run.
 fn finished_jobs(summary: &RequestSummary) -> u64 {
     let is_incomplete = matches!(summary.state, RequestState::Failed | RequestState::Stopped);
     let finished_max = if is_incomplete { summary.total_jobs.saturating_sub(1) } else { summary.total_jobs };

@@ -21,6 +21,8 @@ use super::outline::of_chain;
 /// The newest child of each job of a family, by the job's id.
 type Children = BTreeMap<String, ChildRow>;
 
+/// Builds the outline of a request in the steps format. The steps of its child requests replace the jobs that started
+/// them.
 pub(super) fn outline(
     view: &View,
     request: RequestId,

@@ -187,6 +187,7 @@ fn needs_image(state: &State, guid: &ProcessGuid, version: u32) -> bool {
 
 /// Lists up to 20 tokens with a role that misses the name of a project by one typo, each as `ID (ROLE)`.
 fn misspelt_tokens(state: &State) -> Vec<String> {
+    // Skip sessions and codes, which are the tokens that have an origin.
     let tokens = state.auth.tokens().filter(|token| state.auth.origin(token.id).is_none());
     let misspelt = tokens.filter_map(|token| {
         let role = token.roles.iter().find(|role| misspelt_project(state.auth.policy(), role).is_some())?;
@@ -195,7 +196,8 @@ fn misspelt_tokens(state: &State) -> Vec<String> {
     misspelt.take(20).collect()
 }
 
-/// Counts objects with their reasons. The first one is the example. `None` if there are none.
+/// Counts up to [`COUNTED_MAX`] waiting objects, each given as its name and the reason why it waits. The first one
+/// serves as the example. Returns `None` if there are none.
 pub(crate) fn counted(objects: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
     let mut objects = objects.take(COUNTED_MAX);
     let (example, reason) = objects.next()?;

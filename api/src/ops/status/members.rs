@@ -62,6 +62,7 @@ pub(crate) fn next_version(cluster: &ClusterHandle, state: &State) -> Option<Nex
     Some(NextVersion { to, at: at.map(utc), missing: ids(missing), held_by: ids(held_by) })
 }
 
+/// Describes a member. The caller fills in `is_blocked` and `replication_error`.
 fn to_wire(
     state: &State,
     node: NodeId,

@@ -331,8 +331,9 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for FieldReader<'_, 'de, M> {
         self.map.next_value_seed(Seed { seed, shared: self.shared })
     }
 
-    /// Reads a value, and remembers how to check a repetition of its field. serde's derive calls this method. Its
-    /// type can be read again, unlike a seed.
+    /// Reads the value of a field, and stores a function that can read another value of the same type in case the field
+    /// is repeated. serde's derived code calls this method rather than `next_value_seed`, whose seed could be used only
+    /// once.
     fn next_value<T: Deserialize<'de>>(&mut self) -> Result<T, M::Error> {
         let value = self.value()?;
         let check = |reader: &mut Self| reader.value::<T>().map(drop);

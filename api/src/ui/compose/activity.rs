@@ -37,7 +37,8 @@ const LINES_MAX: usize = 200;
 const AROUND_MINUTES_MIN: u32 = 5;
 const DEFAULT_MINUTES: u32 = 30;
 
-/// The period that the reader has chosen.
+/// Reads the period that the reader has selected: it starts at the parameter `at`, and lasts for `minutes`. Returns
+/// `None` without `at`.
 pub(super) fn focus(query: &str) -> Result<Option<Range<Timestamp>>, InputError> {
     let Some(at) = query::non_empty(query, "at") else { return Ok(None) };
     let begin = query::time("at", &at)?;

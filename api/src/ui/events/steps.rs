@@ -52,7 +52,8 @@ impl<'a> Steps<'a> {
         self.inspect(job.request, |authored| authored.jobs.contains(&job.job)).unwrap_or(true)
     }
 
-    /// Adds their elements to the names of jobs, as in `start-agent for web-03`.
+    /// Extends the job name in each job event by the list element that the job runs for, as in `start-agent for
+    /// web-03`.
     pub(super) fn name_elements(&self, events: &mut [PastEvent]) {
         for event in events.iter_mut().filter(|event| event.event.starts_with("job_")) {
             let Some(element) = self.element(&event.data).filter(|element| !element.is_empty()) else {
@@ -64,7 +65,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// The elements of lists to which the job of an event belongs. Empty for other jobs.
+    /// Returns the list elements that the job of an event runs for, joined by commas. The string is empty if the job
+    /// was not expanded from a list. Returns `None` if the job cannot be found.
     fn element(&self, data: &Value) -> Option<String> {
         let request = data.get("request_id")?.as_str()?.parse::<RequestId>().ok()?;
         let job = data.get("id")?.as_str()?.parse::<JobId>().ok()?;
@@ -75,7 +77,7 @@ impl<'a> Steps<'a> {
         self.inspect(request, element)?
     }
 
-    /// Reads a request once, and inspects it; `None` if it cannot be read.
+    /// Calls `extract` on a request, which is read on first use and then cached. Returns `None` if it cannot be read.
     fn inspect<T>(&self, request: RequestId, extract: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
         let mut cache = self.requests.borrow_mut();
         let authored = cache.entry(request).or_insert_with(|| self.read(request));

@@ -183,6 +183,8 @@ impl Tail {
         }
     }
 
+    /// Reads until the merge has no more lines, for at most [`ROUNDS_MAX`] rounds, and keeps the last `lines_max`
+    /// lines.
     async fn catch_up(&mut self, lines_max: usize) {
         for _ in 0..ROUNDS_MAX {
             if self.merge.is_caught_up() {

@@ -28,7 +28,8 @@ pub(crate) fn desired(desired: &DesiredRecord) -> wire::DesiredLrp {
     }
 }
 
-/// One record of an index, which has two while it is evacuated.
+/// Converts one record of an instance to Diego's format. During an evacuation an index has two records, which
+/// `presence` tells apart.
 pub(crate) fn actual(key: &ActualKey, presence: Presence, actual: &ActualRecord) -> wire::ActualLrp {
     let net = match &actual.phase {
         InstancePhase::Running { net, .. } => Some(&**net),
@@ -89,7 +90,8 @@ pub(crate) fn capacity(total: Capacity) -> wire::CellCapacity {
     }
 }
 
-/// The names of each scheme. Only `preloaded` has any.
+/// Maps each rootfs scheme that a cell supports to the names of its root filesystems. Only the scheme `preloaded` has
+/// names; the lists of the others are empty.
 pub(crate) fn rootfs_providers(providers: &RootfsProviders) -> BTreeMap<String, Vec<String>> {
     let preloaded = providers.preloaded.iter().map(ToString::to_string).collect();
     let schemes = providers.schemes.iter().map(|scheme| (scheme.to_string(), Vec::new()));
