@@ -69,7 +69,8 @@ pub(crate) struct FrameReader<R> {
 }
 
 impl<R: Read> FrameReader<R> {
-    /// `input` begins after these lines.
+    /// Creates a reader of frames. `lines` are the lines at the start of the file, which the caller has already read
+    /// from `input`. The checksum of the first frame covers them too.
     pub(crate) fn new(input: R, lines: &[u8]) -> io::Result<Self> {
         Ok(Self {
             input,

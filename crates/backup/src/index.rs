@@ -305,6 +305,8 @@ impl Tags {
         u128::from_str_radix(self.values("cluster").next()?, 16).ok().map(ClusterId)
     }
 
+    /// Rebuilds the record of a backup from the tags of its index snapshot. Returns `None` if a required tag is missing
+    /// or malformed.
     fn record(&self, id: SnapshotId) -> Option<BackupRecord> {
         Some(BackupRecord {
             id,

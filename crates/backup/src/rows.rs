@@ -8,7 +8,7 @@ use crate::{Row, Summary};
 /// The lengths before a row.
 const HEAD_BYTES: usize = 8;
 
-/// The lengths of key and value, as they stand before them.
+/// Encodes the head that precedes a row: the lengths of its key and its value, each as a little-endian `u32`.
 pub(crate) fn head(key: &[u8], value: &[u8]) -> [u8; HEAD_BYTES] {
     let length = |part: &[u8]| u32::try_from(part.len()).expect("no stored row has 4 GiB").to_le_bytes();
     let mut head = [0; HEAD_BYTES];

@@ -29,7 +29,8 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    /// Adds the keys of secrets, before the first row. Without keys, older binaries can read the file.
+    /// Writes the encryption keys of the secrets. Call this before the first row. An empty list writes no frame, so
+    /// that older binaries can read the file.
     pub fn keys(&mut self, keys: &[Key]) -> io::Result<()> {
         if keys.is_empty() {
             return Ok(());
