@@ -143,7 +143,7 @@ impl Borrow<str> for VariableName {
 }
 
 impl JobId {
-    /// Ids that ascend with their numbers, up to 62^4.
+    /// Encodes `number` as four base-62 digits. For numbers below 62^4, the ids sort in the same order as the numbers.
     pub fn numbered(number: u32) -> Self {
         const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
         Self([3, 2, 1, 0].map(|power| {

@@ -85,6 +85,8 @@ impl ScopePolicy {
 }
 
 impl CellPorts {
+    /// Whether `target` is in this cell's range of mapped ports. The fixed ports in that range do not count, because
+    /// they stay open.
     pub fn contains(&self, target: SocketAddrV4) -> bool {
         (self.first..=self.last).contains(&target.port())
             && self.addresses.contains(&target.ip().to_bits())

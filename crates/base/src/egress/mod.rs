@@ -88,7 +88,8 @@ impl Filter {
         }
     }
 
-    /// Replaces the part that admins decide.
+    /// Replaces the part of the filter that admins control: the policy of the container's scope, and the cells' ranges
+    /// of mapped ports.
     pub fn set_policy(&mut self, scope: ScopePolicy, cell_ports: Vec<CellPorts>) {
         self.ceiling = scope.ceiling.as_deref().map(Rule::parse_all);
         self.scope = scope;
@@ -141,6 +142,8 @@ impl Filter {
             || network(self.gateway, 24).contains(&address)
     }
 
+    /// Whether `call` goes to a port that a cell maps for an instance outside the container's scope. Always false while
+    /// the policy leaves mapped ports open.
     fn is_foreign_mapped_port(&self, call: Call) -> bool {
         let Service::Tcp(port) = call.service else { return false };
         let target = SocketAddrV4::new(call.address, port);
