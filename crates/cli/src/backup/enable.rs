@@ -71,7 +71,8 @@ pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Cons
     jobs::conclude(&jobs, console)
 }
 
-/// Waits for a backup of each subject that has none. The schedule may have begun it already.
+/// Makes the first backup of each active subject that has none, and returns the finished jobs. If the schedule has
+/// already started such a job, it follows that one.
 async fn first_backups(client: &Client, console: &mut Console) -> Result<Vec<BackupJob>, Failure> {
     let subjects = wait_for_scan(client).await?.subjects.into_iter().filter(|summary| summary.active);
     let mut ended = Vec::new();
@@ -127,6 +128,8 @@ impl Enable {
         Ok(setup)
     }
 
+    /// Collects the environment variables for the repository: the credentials that its kind of `address` needs, and the
+    /// variables that the user has named.
     fn environment(&self, address: &str, console: &mut Console) -> Result<BTreeMap<String, String>, Failure> {
         let credentials = RepositoryAccess::credentials_of(address).iter().copied();
         let names = credentials.chain(self.variables.iter().map(String::as_str));

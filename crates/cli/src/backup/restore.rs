@@ -130,8 +130,9 @@ impl RestoreChoice {
         request
     }
 
-    /// Shows the plan, and asks before a restore that replaces or stops something, or has warnings. The result
-    /// names the backup that the user has seen, because a newer one may appear.
+    /// Shows the plan, and asks for confirmation if the restore replaces or stops something, or has warnings. A restore
+    /// into a copy needs none. Returns the request pinned to the backup that was shown, because a newer one may appear
+    /// meanwhile.
     async fn confirm(
         &self,
         mut request: RestoreRequest,

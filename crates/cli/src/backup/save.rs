@@ -142,14 +142,14 @@ async fn write(backup: BackupStream, path: &Path) -> Result<u64, Failure> {
     Ok(bytes)
 }
 
-/// Copies a backup to its end, and returns its size in bytes. `shown` is the place in messages.
-async fn copy(mut backup: BackupStream, to: &mut impl Write, shown: &str) -> Result<u64, Failure> {
+/// Writes a whole backup to `output`, and returns its size in bytes. `output_name` appears in error messages.
+async fn copy(mut backup: BackupStream, output: &mut impl Write, output_name: &str) -> Result<u64, Failure> {
     let mut bytes = 0;
     while let Some(piece) = backup.next().await.map_err(interrupted_transfer)? {
-        to.write_all(&piece).map_err(|error| cannot_write(shown, &error))?;
+        output.write_all(&piece).map_err(|error| cannot_write(output_name, &error))?;
         bytes += piece.len() as u64;
     }
-    to.flush().map_err(|error| cannot_write(shown, &error))?;
+    output.flush().map_err(|error| cannot_write(output_name, &error))?;
     Ok(bytes)
 }
 

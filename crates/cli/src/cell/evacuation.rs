@@ -113,7 +113,7 @@ fn describe_counts((instances, tasks): (u64, u64)) -> String {
     if parts.is_empty() { "nothing".to_owned() } else { parts.join(" and ") }
 }
 
-/// As in `web/1 (insufficient resources: memory)`.
+/// Lists instances that no other node takes, each with the reason, as in `web/1 (insufficient resources: memory)`.
 fn describe_unplaced(instances: &[HostedInstance]) -> String {
     let name = |instance: &HostedInstance| {
         format!("{}/{} ({})", instance.process_guid, instance.index, instance.replacement_error)

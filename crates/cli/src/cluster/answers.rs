@@ -142,7 +142,8 @@ pub(super) fn statuses_of<T: HasStatus>(responses: &[NodeResponse<T>]) -> Vec<&C
     responses.iter().filter_map(|response| Some(response.result.as_ref().ok()?.status())).collect()
 }
 
-/// The failure of a command that got the status of no node. A refusal says more than an unreachable address.
+/// Builds the failure for a command to which no node sent its status. If a node refused the call, it reports that
+/// refusal, which is more informative than an unreachable address.
 pub(super) fn no_status_failure(responses: Vec<NodeResponse>) -> Failure {
     let mut errors = responses.into_iter().filter_map(|response| response.result.err());
     match errors.find(|error| error.status().is_some()).map(Failure::from) {

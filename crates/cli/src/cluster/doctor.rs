@@ -54,7 +54,8 @@ impl DoctorReport {
             .any(|facts| facts.redacted)
     }
 
-    /// Fails if no server responded: with a refusal if there is one, because it says the most.
+    /// Fails unless at least one server sent its status. It prefers an error with an HTTP status, which is more
+    /// informative than a failed connection.
     pub(crate) fn require_a_response(self) -> Result<Self, CallError> {
         if self.responding() > 0 {
             return Ok(self);
@@ -173,8 +174,8 @@ fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(
     Ok(())
 }
 
-/// Names a node of the cluster that did not respond. Skips addresses without a known node, because the default
-/// addresses may have none.
+/// Prints a note if `response` is the error of a known node. It stays silent for an address without a known node,
+/// because nothing needs to listen at the default addresses.
 fn note_unreachable(
     response: &NodeResponse,
     all: &[NodeResponse],

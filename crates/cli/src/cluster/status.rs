@@ -113,7 +113,8 @@ fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Con
     format!("{}; {answered} of {voter_count} responded, {verdict}", newest.names_of(&newest.voters))
 }
 
-/// The version of the cluster, and the conditions of the next one. Nodes of the first release report neither.
+/// Describes the cluster's version, and what the upgrade to the next one waits for. Returns `None` for a node of the
+/// first release, which reports neither.
 fn version_line(status: &ClusterStatus, console: &Console) -> Option<String> {
     let version = status.version?;
     let Some(NextVersion { to, at, missing, held_by }) = &status.next_version else {
