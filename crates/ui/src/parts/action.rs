@@ -44,7 +44,7 @@ pub struct Field {
 }
 
 impl Action {
-    /// A `POST` with a question, and nothing else.
+    /// Returns an action that asks the question `ask`, and then sends a `POST` without a body to `path`.
     pub fn post(label: &str, path: String, ask: String) -> Self {
         Self {
             label: label.to_owned(),

@@ -29,7 +29,7 @@ pub(super) struct TextStyle {
 }
 
 impl TextStyle {
-    /// Empty for plain text.
+    /// Returns the CSS classes for this style, or an empty string for plain text.
     pub(super) fn classes(self) -> String {
         let flags =
             [(self.bold, "ansi-bold"), (self.italic, "ansi-italic"), (self.underline, "ansi-underline")];
@@ -98,7 +98,8 @@ fn nearest_basic_colour<'a>(values: &mut impl Iterator<Item = &'a str>) -> Optio
     Some(red | (green << 1) | (blue << 2))
 }
 
-/// The visible text in pieces of one style each. It begins in the default style.
+/// Splits text with ANSI escape sequences into runs of one style each, starting in the default style. Drops the
+/// sequences, and all control characters except tabs and newlines.
 pub(super) fn pieces(text: &str) -> Vec<(TextStyle, String)> {
     let mut pieces = Vec::<(TextStyle, String)>::new();
     let mut style = TextStyle::default();

@@ -32,8 +32,8 @@ pub fn tabs(tabs: &[Tab<'_>]) -> Markup {
     }
 }
 
-/// A field that narrows a page down. It opens `address`, a path without a query, with the text as parameter
-/// `name`. The page shows the text in the field again, as `value`.
+/// Renders a search field. Submitting it opens `address`, a path without a query, with the text as the query parameter
+/// `name`. `value` is the field's initial text.
 pub fn find(address: &str, name: &str, value: &str, hint: &str) -> Markup {
     html! {
         form.find action=(address) role="search" {

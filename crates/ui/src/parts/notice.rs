@@ -22,7 +22,7 @@ pub fn problem(
     }
 }
 
-/// A command to copy, which does the same as the page.
+/// Renders a command line with a button that copies it.
 pub fn command(line: &str) -> Markup {
     html! {
         span.command { code { (line) } " " button.copy type="button" data-copy=(line) { "copy" } }
