@@ -63,6 +63,7 @@ impl Image {
         Self { digest: None, ..self.clone() }
     }
 
+    /// Formats the repository, the tag and the digest, without the registry. `before_tag` is the tag's separator.
     fn path(&self, before_tag: char) -> String {
         let tag = self.tag.as_ref().map(|tag| format!("{before_tag}{tag}")).unwrap_or_default();
         let digest = self.digest.as_ref().map(|digest| format!("@{digest}")).unwrap_or_default();
@@ -127,6 +128,7 @@ fn is_registry(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
 }
 
+/// Whether `text` is valid as one of the slash-separated parts of a repository name.
 fn is_component(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.starts_with(is_plain)

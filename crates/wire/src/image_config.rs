@@ -81,7 +81,7 @@ impl ImageDefaults {
 }
 
 impl ImageConfig {
-    /// What manifests take from the image with this digest.
+    /// Returns the defaults that a manifest inherits from this image, whose digest is `digest`.
     pub fn defaults(&self, digest: String) -> ImageDefaults {
         let volumes: BTreeSet<String> = self.volumes.iter().filter_map(|path| absolute(path)).collect();
         let ports = self.exposed_ports.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok());

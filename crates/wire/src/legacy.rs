@@ -58,8 +58,8 @@ pub fn is_lost_try(error: &str) -> bool {
     error.starts_with("node ") && error.contains(" was lost while the job ran")
 }
 
-/// Whether the try of a group has the same state as the try `inner`, and quotes its error. Of a long error, the first
-/// 100 characters are enough.
+/// Whether the try of a group only repeats the result of the try `inner`: it has the same state, and its error quotes
+/// that of `inner`. Only the first 100 characters of a long error have to match.
 pub fn quotes_try(group: &JobLogEntry, inner: &JobLogEntry) -> bool {
     let is_quoted = match inner.error.char_indices().nth(100) {
         Some((end, _)) => group.error.contains(&inner.error[..end]),

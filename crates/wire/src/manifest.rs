@@ -121,9 +121,11 @@ impl Serialize for LrpManifest {
     }
 }
 
-/// The fields of both types in one object, with the text of `routes` as it was sent.
+/// Merges Diego's and Capstan's fields of a manifest into one JSON object. The values stay raw, which keeps the text of
+/// `routes` as it was sent.
 fn members(manifest: &LrpManifest) -> serde_json::Result<BTreeMap<String, Box<RawValue>>> {
     let mut members = fields(&manifest.lrp)?;
+    // Only the optional `instances` of `own` counts.
     members.remove("instances");
     members.extend(fields(&manifest.own)?);
     Ok(members)

@@ -6,7 +6,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-/// The fields that a struct reads. Any other type has none.
+/// Returns the names of the fields that the struct `T` deserializes, or an empty list if `T` is not a struct.
 pub fn member_names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &'static [&'static str] = &[];
     // This deserializer has no value, so it always ends with an error.
@@ -20,6 +20,7 @@ struct Names<'a>(&'a mut &'static [&'static str]);
 impl<'de> Deserializer<'de> for Names<'_> {
     type Error = Error;
 
+    /// Records the field names that the struct asks for, and then aborts the deserialization.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,

@@ -163,7 +163,7 @@ fn whole_seconds(moment: UtcTime) -> String {
     format!("{} UTC", whole.replace('T', " "))
 }
 
-/// The next step after a refusal that any call may get, by its code.
+/// Returns the next step to suggest for an error code that any API call may return.
 pub fn after_refusal(code: Option<&str>) -> Option<&'static str> {
     match code? {
         "version_held" | "no_authority" => Some("capstan cluster finalize"),

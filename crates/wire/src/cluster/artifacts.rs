@@ -29,7 +29,7 @@ pub struct ArtifactEntry {
 }
 
 impl ArtifactEntry {
-    /// What sets it apart in the list of a request; empty for most artifacts.
+    /// Returns the note to show beside this artifact in the list of `request`. It is empty for most artifacts.
     pub fn remark(&self, request: &str) -> String {
         let remarks = [
             (!self.available).then(|| "no longer stored".to_owned()),

@@ -291,8 +291,8 @@ impl ComposeRecord {
         self.releases.iter().find(|release| release.number == number)
     }
 
-    /// Returns the services that a release has changed. A release that a client has executed does not list them, so
-    /// it is compared with its predecessor. The result is empty if that is no longer kept.
+    /// Returns the services that a release has changed. A release that a client has executed does not record them, so
+    /// it is compared with the previous release. The result is empty if that release is no longer stored.
     pub fn changed_by(&self, release: &ComposeRelease) -> BTreeSet<String> {
         match (&release.changed, self.release(release.number.saturating_sub(1))) {
             (Some(changed), _) => changed.clone(),
@@ -344,7 +344,7 @@ impl ComposeRelease {
     /// The message of a release that records what another program has deployed.
     pub const FOUND_RUNNING: &str = "found running";
 
-    /// Sets the message and the commit, within their bounds.
+    /// Sets the message and the commit. Keeps only the first line of each, and truncates it.
     pub fn describe(&mut self, message: &str, commit: &str) {
         let first_line =
             |text: &str, chars_max| text.lines().next().unwrap_or_default().chars().take(chars_max).collect();
@@ -389,8 +389,9 @@ impl ComposeProject {
         }
     }
 
-    /// The default target of a rollback. That is the newest release if the stack is down, or if another program has
-    /// deployed since.
+    /// Returns the default target of a rollback, which is normally the last good release before the one in effect. It
+    /// is the newest release itself if that has succeeded, but the stack is down or another program has changed its
+    /// services since.
     pub fn rollback_target(&self) -> Option<u32> {
         if let Some(last) = self.record.releases.last() {
             let differs = |(name, running): (&String, &ReleasedService)| {

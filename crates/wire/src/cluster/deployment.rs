@@ -122,7 +122,8 @@ impl Deployment {
 }
 
 impl ExplainedDesire {
-    /// Why a system LRP has no instance.
+    /// Returns why an LRP that should run on every matching machine has no instance. Returns `None` if it has
+    /// instances, or is not such an LRP.
     pub fn lack_of_machines(self) -> Option<String> {
         if !self.everywhere || self.instances != 0 {
             return None;
@@ -132,7 +133,8 @@ impl ExplainedDesire {
 }
 
 impl ExplainedRecord {
-    /// Whether it runs again after a crash, but not for long. `now` is [`LrpExplanation::now`].
+    /// Whether the instance has restarted after a crash, and has not yet run long enough to count as recovered. `now`
+    /// is [`LrpExplanation::now`].
     pub fn has_just_restarted(&self, now: Option<UtcTime>) -> bool {
         let is_young = |now: UtcTime| now.unix_nanos().abs_diff(self.since.into()) < RECOVERY.as_nanos();
         let has_crashed = self.crash_count > 0 || !self.crash_reason.is_empty();

@@ -39,7 +39,7 @@ pub struct TriggerEntry {
 }
 
 impl TriggerEntry {
-    /// Its missed starts, unless it has started a request since.
+    /// Returns the trigger's missed starts, unless it has started a request since then.
     pub fn open_miss(&self) -> Option<&TriggerMiss> {
         let missed = self.missed.as_ref()?;
         let has_started_since = self.last.as_ref().is_some_and(|last| last.created_at >= missed.at);

@@ -21,6 +21,7 @@ impl<'a> Observations<'a> {
         blocks_all.then_some(node)
     }
 
+    /// Returns the guids of the LRPs that wait for the node with this name.
     fn blocked_lrps(&self, node: &str) -> impl Iterator<Item = &'a str> {
         let blocked = self.best.diagnosis.iter().flat_map(|facts| &facts.blocked);
         blocked
@@ -40,6 +41,7 @@ impl Finding {
     }
 }
 
+/// Adds to each finding about nodes that are down the LRPs that wait for those nodes.
 pub(super) fn note_blocked_lrps(seen: &Observations<'_>, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|finding| finding.is_loss_of_node()) {
         let blocked = finding.nodes.iter().flat_map(|node| seen.blocked_lrps(node));

@@ -84,7 +84,8 @@ impl Outage {
     }
 }
 
-/// Names the addresses that DNS should not lead to; `None` if there are none.
+/// Returns a sentence with the addresses whose proxy is down, and to which DNS should therefore not point. Returns
+/// `None` if there are none.
 pub fn dead_proxies(facts: &Diagnosis) -> Option<String> {
     let all: Vec<_> =
         facts.dead_proxies.iter().map(|(name, address)| format!("{address} ({name})")).collect();

@@ -84,7 +84,7 @@ fn machines<'a>(seen: &Observations<'a>) -> impl Iterator<Item = (&'a String, &'
 }
 
 impl MachineFacts {
-    /// Whether they may lead to a finding.
+    /// Whether these facts about a machine may lead to a finding.
     pub fn show_problem(&self) -> bool {
         self.lost_address.is_some()
             || !self.unresolved_names.is_empty()
@@ -102,7 +102,7 @@ impl DiskSpace {
 
 /// Reports that the cluster's time is ahead of the clocks of all servers. One slow clock has its own finding.
 fn time_ahead(seen: &Observations<'_>) -> Option<Finding> {
-    // `None` is the minimum if any server sees no difference.
+    // `None` sorts first, so there is no finding if any server sees no difference.
     let least_seconds = seen.diagnoses().map(|(_, facts)| facts.time_ahead_seconds).min()?;
     let ahead = Duration::from_secs(least_seconds?);
     Some(

@@ -106,7 +106,7 @@ fn slow_link_advice(name: &str) -> String {
     )
 }
 
-/// The nodes that did not respond, and have no other finding.
+/// Reports the nodes that did not respond, except those that already have a finding in `failed`.
 fn unchecked_nodes(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
     let ids = seen.best.nodes.iter().map(|node| node.id);
     let ids: Vec<u64> = ids.filter(|id| !seen.has_responded(*id) && !failed.contains_key(id)).collect();
@@ -230,11 +230,8 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, has_no_spare_vot
     Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name))
 }
 
-/// Reports a cluster with only one or two voters, which stops if any of them is down.
-///
-/// A single node is no problem if its operator wants no more. If the cluster has had other nodes, it is
-/// weaker than its operator has built it. The findings about tokens and backups do not depend on this: other
-/// machines can call a single node too, and its disk has the only copy of the data.
+/// Reports a cluster with only one or two voters, which stops if any of them is down. A single voter is not reported if
+/// it is intended: no other node has ever joined, or the setting `voters` allows no more.
 fn too_few_voters(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let learners = seen.best.learners.len();
@@ -279,7 +276,7 @@ fn even_voters(seen: &Observations<'_>) -> Option<Finding> {
     })
 }
 
-/// All voters are in one zone, although the cluster has others.
+/// Reports that all voters are in one zone, although the cluster has nodes in other zones.
 fn voters_in_one_zone(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let zone_of = |id: &u64| seen.node(*id).and_then(|node| node.zone.as_deref());

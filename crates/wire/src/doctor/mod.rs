@@ -137,8 +137,8 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// Whether a cluster may show it only for a moment, while it starts or elects a leader. The others follow
-    /// from a configuration, or have lasted for a while before a node reports them.
+    /// Whether this problem may be transient, because a cluster can show it while it starts or elects a leader. The
+    /// other problems follow from the configuration, or are only reported after they have lasted for a while.
     pub fn may_pass(self) -> bool {
         !matches!(
             self,
@@ -225,7 +225,7 @@ impl fmt::Display for NextStep {
 }
 
 impl Finding {
-    /// Sets both forms of the next step.
+    /// Creates a finding. `next` is stored both as a structure, in `next_step`, and as a string, in `next`.
     pub fn new(
         code: Problem,
         problem: impl Into<String>,

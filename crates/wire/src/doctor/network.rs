@@ -21,7 +21,8 @@ impl Observations<'_> {
         self.diagnoses().any(|(node, facts)| node == from && facts.connected_peers.contains(&to))
     }
 
-    /// The advice for a server that has no connection to another one, and cannot resolve its name.
+    /// Advises repairing DNS on the server `from`, if it has no connection to the server `to` and cannot resolve its
+    /// name.
     pub(super) fn dns_repair_advice(&self, from: u64, to: u64) -> Option<String> {
         if self.is_connected(from, to) {
             return None;

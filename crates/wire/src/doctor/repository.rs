@@ -38,7 +38,8 @@ pub(super) fn not_enabled(seen: &Observations<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::NoBackups, "no node makes backups", evidence, enable_advice()))
 }
 
-/// Reports volumes without a backup. Those in `backup.directory` do not count: they have only the cluster state.
+/// Reports volumes without a backup. Backups in `backup.directory` do not count, because they contain only the cluster
+/// state.
 pub(super) fn unprotected_volumes(seen: &Observations<'_>) -> Option<Finding> {
     let health = health(seen)?;
     if health.unprotected_count == 0 || seen.is_dev_cluster() {

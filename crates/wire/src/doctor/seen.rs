@@ -32,8 +32,8 @@ impl<'a> Observations<'a> {
         self.best.state == Role::Leader
     }
 
-    /// Whether a leader with a majority behind it acknowledges one of the nodes that responded. Followers also
-    /// name a leader that is gone, until another one is elected.
+    /// Whether a leader with a majority has recently acknowledged one of the nodes that responded. `leader_id` is only
+    /// the fallback, because followers keep naming a dead leader until another one is elected.
     pub(super) fn has_leader(&self) -> bool {
         self.statuses.iter().any(|status| match &status.diagnosis {
             Some(facts) => facts.led,
@@ -45,7 +45,8 @@ impl<'a> Observations<'a> {
         self.statuses.iter().any(|status| status.node_id == node)
     }
 
-    /// The time for which an fsync of this node has hung, by its own status.
+    /// Returns how long an fsync of this node has been hanging, according to its own status. Returns `None` below
+    /// [`FSYNC_HANGS_AFTER`].
     pub(super) fn disk_hang(&self, node: u64) -> Option<Duration> {
         let (_, facts) = self.diagnoses().find(|(id, _)| *id == node)?;
         let fsync_time = Duration::from_millis(facts.fsync_ms?);

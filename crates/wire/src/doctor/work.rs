@@ -126,7 +126,7 @@ fn waiting_work(seen: &Observations<'_>) -> Vec<Finding> {
     drained.chain(requests).chain(unmatched).chain(instances).chain(schedules).collect()
 }
 
-/// The operations that never end by themselves.
+/// Reports the operations that cannot finish until an operator acts.
 pub(super) fn waits_for_operator(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     let waits = seen.best.diagnosis.iter().flat_map(|facts| &facts.waits);
     waits.filter(|wait| wait.needs_operator).map(|wait| {

@@ -39,7 +39,7 @@ impl Search {
     }
 }
 
-/// The options of `capstan request ls` that do the same as a string with filters.
+/// Translates a search string such as `type:deploy` into the equivalent options of `capstan request ls`.
 pub fn options(text: &str) -> String {
     let words = split_words(text).unwrap_or_default();
     let filters = words.iter().filter_map(|word| word.split_once(':'));
@@ -55,7 +55,7 @@ pub fn start_command(request: &str, args: impl IntoIterator<Item = String>) -> S
     format!("capstan request start{end_of_options} {}", words.join(" "))
 }
 
-/// The text as one word of a search.
+/// Quotes `text` as a shell would need it, so that it is one word of a search. Plain text stays as it is.
 pub fn search_word(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "._-=:,/@%+".contains(c);
     // zsh expands a leading `=`.

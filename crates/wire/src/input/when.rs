@@ -22,7 +22,7 @@ pub enum When {
 }
 
 impl When {
-    /// The moment as a time. `now` is the present.
+    /// Resolves this moment to an absolute time, relative to `now`. `DaysAgo` gives the start of that day in UTC.
     pub fn from(self, now: UtcTime) -> UtcTime {
         let nanos = u64::try_from(now.unix_nanos()).unwrap_or(0);
         let nanos = match self {

@@ -20,13 +20,16 @@ pub struct CopiedFrom {
 }
 
 impl CopiedFrom {
-    /// Finds the copied lines among those of a job.
+    /// Finds the instance output that a failed job has copied into its own output. Returns which instance it came from,
+    /// and its lines without their indentation.
     pub fn find<'a>(lines: impl IntoIterator<Item = &'a str>) -> Option<(Self, Vec<&'a str>)> {
         let mut lines = lines.into_iter();
         let from = lines.find_map(Self::parse)?;
         Some((from, lines.filter_map(|line| line.strip_prefix(INDENT)).collect()))
     }
 
+    /// Parses the line that introduces the copied output. It quotes a `capstan lrp logs` command, whose arguments name
+    /// the instance.
     fn parse(line: &str) -> Option<Self> {
         let (guid, options) = line.strip_prefix(BEFORE)?.strip_suffix(AFTER)?.split_once(" --index ")?;
         let (index, version) = match options.split_once(" --version ") {

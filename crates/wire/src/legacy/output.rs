@@ -2,7 +2,8 @@
 
 use crate::receptor::OutputEvent;
 
-/// The event of a line that has only its text: it is from before cluster version 5, or a job has copied it.
+/// Recognizes the event that a line of output reports from its text alone. That is needed for lines from before cluster
+/// version 5, and for lines that a job has copied.
 pub fn event(text: &str) -> Option<OutputEvent> {
     if let Some(rest) = text.strip_prefix(crate::words::EXIT_LINE) {
         return Some(OutputEvent::Exited { status: rest.split(' ').next()?.parse().ok()? });
@@ -19,7 +20,8 @@ pub fn host_path_warning(text: &str) -> Option<&str> {
     text.find(crate::words::HOST_PATH_WARNING).map(|start| &text[start..])
 }
 
-/// The path in the launcher's warning about a `VOLUME` of an image that has no volume.
+/// If `text` is the launcher's warning that nothing is mounted at a `VOLUME` of the image, returns the path of that
+/// `VOLUME`.
 pub fn unmounted_volume(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("warning: the image keeps data in ")?;
     let (path, _) = rest.split_once(", ")?;

@@ -51,8 +51,8 @@ impl fmt::Display for Difference {
     }
 }
 
-/// The fields of an object. Routes may be nested more deeply than `serde_json` reads, and then count as
-/// text.
+/// Returns the JSON fields of an object. A field that is nested too deeply for `serde_json`, as routes may be, becomes
+/// a string with its JSON text.
 fn fields_of(object: &impl Serialize) -> Map<String, Value> {
     let text = serde_json::to_string(object).unwrap_or_default();
     let fields: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&text).unwrap_or_default();
@@ -92,8 +92,8 @@ fn compare(path: &str, before: &Value, after: &Value, differences: &mut Vec<Diff
     }
 }
 
-/// The values of a list of names and values, such as `env`. `None` if it is another list, or has a name
-/// twice.
+/// Converts a list of `{name, value}` objects, such as `env`, to a map. Returns `None` for any other list, and if a
+/// name occurs twice.
 fn by_name(list: &[Value]) -> Option<Map<String, Value>> {
     let mut values = Map::new();
     for element in list {

@@ -19,8 +19,8 @@ pub fn indented(text: &str) -> String {
     lines(text).replace('\n', "\n  ")
 }
 
-/// Escapes a line of output for a terminal, and keeps its colours. JSON means the same afterwards: hostile
-/// characters occur only in its strings.
+/// Escapes the characters in a line of output that could harm a terminal, but keeps its colour codes. A line of JSON
+/// keeps its meaning, because such characters occur only in its strings, and get JSON's own escapes.
 pub fn output(text: &str) -> String {
     let is_colour = |rest: &str| {
         let Some(code) = rest.strip_prefix("\x1b[") else { return false };

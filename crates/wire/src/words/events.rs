@@ -432,8 +432,8 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
     if lrp.evacuating { vec![instance, text(" (evacuating)")] } else { vec![instance] }
 }
 
-/// Whether the change records a new crash. The state does not show that: after its first crashes an instance waits for
-/// a cell at once.
+/// Whether the change records a new crash. This compares the crash count and reason instead of the state, because after
+/// its first crashes an instance skips the state `Crashed` and waits for a cell at once.
 fn has_crashed(change: &ActualLrpChange) -> bool {
     let before = &change.actual_lrp_before;
     let after = &change.actual_lrp_after;
