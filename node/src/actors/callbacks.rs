@@ -44,7 +44,7 @@ impl Callbacks for HttpCallbacks {
     }
 }
 
-/// The body for a task that has ended, as Diego sends it; `None` if it has not.
+/// Returns the JSON body of a task's completion callback, in Diego's format. Returns `None` if the task has not ended.
 pub(crate) fn body(task: &Arc<Task>) -> Option<String> {
     let outcome = &task.completed()?.outcome;
     let body = json!({

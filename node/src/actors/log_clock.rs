@@ -25,9 +25,9 @@ impl LogClock {
         self.after(view.state().log_time(), view.age(), now)
     }
 
-    /// `age` is the time since the newest stamp arrived. Most entries do not wake an actor, so it may have
-    /// arrived long before this poll. The estimate lags by a fiftieth, because the clock of the leader may be
-    /// slower than this one by a hundredth.
+    /// Estimates the log time at the monotonic time `now`, from the `newest` stamp in the log. `age` is the time since
+    /// that stamp arrived, which may be long because most entries wake no actor. The elapsed time is reduced by 2%,
+    /// because the leader's clock may be 1% slower than this one and the estimate must not be ahead of it.
     fn after(&mut self, newest: Timestamp, age: Duration, now: Duration) -> Timestamp {
         let (known_stamp, _) = self.stamp;
         if known_stamp != newest {

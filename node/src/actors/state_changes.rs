@@ -14,8 +14,8 @@ impl StateChanges {
         Self(cluster.watch_nodes())
     }
 
-    /// Sends a message to an actor after each change, until the actor or the store has ended. All changes
-    /// while the actor handles one message lead to one more.
+    /// Sends the message that `changed` builds to an actor after each state change, until the actor or the store has
+    /// stopped. Changes that happen while the actor handles a message are merged into one further message.
     pub(super) fn wake<A, M>(&self, actor: Addr<A>, changed: impl Fn() -> M + 'static)
     where
         A: Actor<Context = Context<A>> + Handler<M>,

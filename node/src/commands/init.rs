@@ -54,7 +54,8 @@ pub fn run() -> io::Result<ExitCode> {
 
 /// Waits for the next signal, and forwards it.
 fn forward(signals: &SignalFd, child: Pid) -> io::Result<()> {
-    // A terminal has sent its signal to the child too, and a second one would cut its stop short.
+    // Ignore signals from the terminal (`SI_KERNEL`). The child has got them too, and a second one would cut its
+    // shutdown short.
     let sent = signals.read_signal()?.filter(|info| info.ssi_code != SI_KERNEL);
     let signal = sent.and_then(|info| Signal::try_from(info.ssi_signo.cast_signed()).ok());
     if let Some(signal) = signal.filter(|signal| FORWARDED.contains(signal)) {

@@ -127,7 +127,7 @@ fn work_user(name: &str, node_uid: Uid) -> Result<User, IsolateError> {
     }
 }
 
-/// The canonical path of a directory that has no file of the node.
+/// Returns the canonical path of `directory`. Fails if it contains the node's data directory, or is inside it.
 fn check_outside_data(directory: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
     let directory = directory.canonicalize().map_err(file_error(directory))?;
     if directory.starts_with(data) || data.starts_with(&directory) {

@@ -79,6 +79,7 @@ impl LocalNode for TemporaryNode {
         &self.address
     }
 
+    /// Returns the exit status and the log of the node if its process has ended, or `None` while it runs.
     fn failure(&mut self) -> Option<String> {
         let status = self.process.try_wait().ok().flatten()?;
         // Without the log, the status is all there is to say.

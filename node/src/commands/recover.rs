@@ -115,7 +115,8 @@ async fn run_on(data: &Path, only_plan: bool) -> Result<(), RecoverCommandError>
     Ok(())
 }
 
-/// Refuses a directory of another user, also for root: the node could not open the new files.
+/// Fails if the data directory belongs to another user, even when run as root, because the node could not open the
+/// files that the recovery creates.
 fn check_owner(data: &Path) -> Result<(), RecoverCommandError> {
     let metadata = fs::metadata(data);
     let metadata =

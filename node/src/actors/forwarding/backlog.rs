@@ -66,7 +66,7 @@ pub(super) struct Advance {
 }
 
 impl Backlog {
-    /// Turns forwarding on unless it is. The `running` outputs count as active.
+    /// Turns forwarding on if it is off, and marks the `running` outputs as having unsent lines.
     pub(super) fn open(files: ForwardedFiles, now: Timestamp, running: &[ActiveOutput]) -> io::Result<Self> {
         let period = files.control.turn_on(now)?;
         for output in running {

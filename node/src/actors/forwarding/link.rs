@@ -27,6 +27,8 @@ pub(crate) enum Forwarding {
 }
 
 impl Forwarding {
+    /// Derives the mode from the cluster's collector setting. Without a collector, the mode stays `Unknown` until the
+    /// node is admitted, so that a node that has just started keeps its stored positions.
     fn of(status: IncarnationStatus, collector: Option<&Arc<str>>) -> Self {
         match collector {
             Some(url) => Self::To(Arc::clone(url)),

@@ -29,7 +29,8 @@ impl Origins {
         }
     }
 
-    /// Fetches the attributes of new origins, and of idle ones that write again. Fails only if an origin stays unknown.
+    /// Fetches the attributes of new origins. Also refreshes those of idle origins that write again, because other work
+    /// may have taken their names. A failed fetch is only an error if an origin has no cached attributes.
     pub(super) async fn fetch_attributes(
         &mut self,
         origins: BTreeSet<&OutputOrigin>,
@@ -54,7 +55,7 @@ impl Origins {
         Ok(())
     }
 
-    /// `None` stands for the access log.
+    /// Returns the cached attributes of an origin, or those of the access log for `None`.
     pub(super) fn attributes(&self, origin: Option<&OutputOrigin>) -> ResourceAttributes {
         match origin {
             Some(origin) => self.known.get(origin).cloned().unwrap_or_default(),

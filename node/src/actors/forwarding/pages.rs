@@ -33,7 +33,8 @@ pub(super) struct Page {
     pub(super) gaps: u64,
 }
 
-/// Where to continue in the output of an instance or a task. Without a stored place, that is its first line `since`.
+/// Returns where to continue reading the output of an instance or a task: at the `stored` position, or else at the
+/// first line from the time `since` on.
 pub(super) fn first_place(directory: &Path, stored: Option<Place>, since: Timestamp) -> io::Result<Place> {
     let cursor = match stored {
         Some([segment, offset]) => output::valid_cursor(directory, Cursor { segment, offset })?,

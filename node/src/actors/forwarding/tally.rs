@@ -81,6 +81,7 @@ impl Tally {
     pub(super) fn note_failure(&self, reason: String, pause: Duration) {
         let now = Instant::now();
         let mut counts = self.counts();
+        // A series ends if no attempt fails by `until`, which means that nothing was left to send.
         let earlier = counts.failure.take().filter(|failure| now < failure.until);
         if earlier.is_none() {
             warn!(reason, "cannot forward logs: trying again");
@@ -122,6 +123,7 @@ impl Tally {
         }
     }
 
+    /// Returns why sending fails, if it has failed for at least [`FAILURE_LASTS_MIN`] and is still being retried.
     fn lasting_failure(&self) -> Option<String> {
         let counts = self.counts();
         let failure = counts.failure.as_ref().filter(|failure| Instant::now() < failure.until)?;

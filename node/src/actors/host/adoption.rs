@@ -41,8 +41,9 @@ impl Adopter {
         Self { guardian, unadopted, has_reported: false, is_successor: false, is_complete: false }
     }
 
-    /// Advances the adoption with a new assignment. Returns `false` as long as the assignment may lack inherited tries
-    /// and workspaces.
+    /// Advances the adoption of the tries that survived this node's restart. Reports the guardian once if the cluster
+    /// asks for it, and adopts the tries once the cluster has admitted the node and no longer waits for that report.
+    /// Returns `false` until then, because the assignment may still lack inherited tries and workspaces.
     pub(super) fn advance(&mut self, tools: &TryTools, assignment: &Assignment) -> bool {
         let is_required = assignment.status.adoption == Some(Adoption::Required);
         let is_useful = assignment.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
@@ -83,6 +84,7 @@ impl Adopter {
     }
 }
 
+/// Tells the cluster which guardian this incarnation has, and retries until the report is accepted.
 async fn report(link: Arc<dyn Link>, guardian: Option<GuardianId>) {
     failpoint!("adoption: not reported");
     while link.report(HostReport::Guardian(guardian)).await != Ok(ReportOutcome::Accepted) {

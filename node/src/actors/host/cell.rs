@@ -207,7 +207,8 @@ impl Cell {
         keys.collect()
     }
 
-    /// Whether the assignment differs from that of the last poll in more than tries and networks.
+    /// Whether the assigned instances, tasks, volumes or status have changed since the last poll. Ignores tries and
+    /// networks.
     fn has_assignment_changed(&self) -> bool {
         let known = &self.assignment;
         let now = self.link.assignment();
@@ -304,7 +305,8 @@ impl Cell {
         ctx.spawn(report.into_actor(self).map(|(), cell, _ctx| cell.is_reporting_network = false));
     }
 
-    /// `continues`: whether the guardian has kept the unit while the node restarted.
+    /// Starts an instance or a task. `continues` says whether the guardian has kept it running while the node
+    /// restarted.
     fn start(&mut self, unit: Unit, continues: bool, ctx: &mut Context<Self>) {
         failpoint!("instance: given, not started");
         let _span = unit.span().entered();
@@ -473,8 +475,8 @@ impl Cell {
         .boxed()
     }
 
-    /// Reports that an instance is not on this cell. Tasks need no such report: this incarnation has each of
-    /// its tasks from the start.
+    /// Reports that an assigned instance does not run on this cell, after stopping any process of it that survived a
+    /// restart. Does nothing for a task, because an incarnation holds each of its tasks from the start.
     fn disown(&mut self, unit: Unit, ctx: &mut Context<Self>) {
         let Unit::Instance { key, instance } = &unit else { return };
         sometimes!("a cell gets work that was stopped before its start");
@@ -539,8 +541,8 @@ impl Cell {
         Arc::clone(&self.assignment.instances[&instance.instance_guid])
     }
 
-    /// The volume on this node that belongs to the index of an instance. An instance that is to run gets it only if it
-    /// is attached.
+    /// Returns the volume on this node that belongs to the index of an instance. If the instance should be running,
+    /// returns the volume only if it is attached.
     fn own_volume(&self, assigned: &AssignedInstance) -> Option<&VolumeName> {
         if !assigned.bindings.as_ref()?.has_own_volume {
             return None;

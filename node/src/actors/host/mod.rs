@@ -115,7 +115,8 @@ async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
     }
 }
 
-/// The ends that an event of the executor stands for; `None` if the guardian is gone.
+/// Returns the tries that have ended according to an event of the executor. If events were missed, reads all ended
+/// tries from the executor's register. Returns `None` if the guardian is gone.
 async fn ended_tries(
     event: Result<ExecEvent, RecvError>,
     executor: &dyn Executor,

@@ -34,6 +34,7 @@ impl PlacedJobs {
         let known = Rc::<RefCell<Arc<Assignment>>>::default();
         let tools = Rc::new(TryTools::new(host, WorkSource::Host(Rc::clone(&known))));
         let adopter = Adopter::new(&*tools.host.executor);
+        // The inherited tries may have directories of inputs, which have to be removed later.
         tools.staged.borrow_mut().extend(&adopter.unadopted);
         Self { adopter, tools, known, sequences: BTreeMap::new() }
     }

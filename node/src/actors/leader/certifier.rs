@@ -138,7 +138,8 @@ async fn follow_renewal_windows(tools: &Tools) {
     }
 }
 
-/// A random time in the window, which spreads the load of the CA. `None` keeps the `planned` one.
+/// Picks a random renewal time in the CA's renewal window, which spreads the load on the CA. Returns `None` if the
+/// `planned` time should stay, because it is already in the window or the window is empty.
 fn random_time_in(
     window: RenewalWindow,
     planned: Timestamp,
@@ -228,7 +229,8 @@ async fn seal(tools: &Tools, name: &SecretName, value: &[u8]) -> Result<SealedVa
     Ok(SealedValue::new(&key.map_err(|error| error.to_string())?, name, value, tools.entropy.u128()))
 }
 
-/// Returns false if the command may not have been committed, or if the state has changed under it.
+/// Proposes a command, and returns whether it was applied. Returns `false` if its outcome is unknown, or if the secrets
+/// have changed since it was built. Any other rejection is an error.
 async fn commit(tools: &Tools, command: CertificateCommand) -> Result<bool, Rejection> {
     let proposed =
         tools.cluster.propose(Command::Certificates(Box::new(command)), ProposeOptions::progress());

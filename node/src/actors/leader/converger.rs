@@ -106,7 +106,7 @@ fn pause_after(replaced: u32, open_cells: usize) -> Duration {
     Duration::from_secs(replaced.into()) / per_second
 }
 
-/// The time until the next change that needs no other cause than time.
+/// Returns the time until the next deadline of an LRP, a task or the auth state, but at most [`POLL_INTERVAL`].
 fn next_due(state: &State, at: Timestamp) -> Duration {
     let due =
         [convergence::next_due(state, at), task::convergence::next_due(state), state.auth.next_expiry()];

@@ -84,7 +84,8 @@ impl LeaderActors {
     }
 }
 
-/// Starts and stops these actors with the leadership of this node. Runs on the node's actor thread.
+/// Starts the leader's actors when this node becomes the leader, and stops them when its term ends. Runs on the node's
+/// actor thread.
 pub(super) async fn run(tools: Tools, changes: StateChanges) {
     let mut leadership = tools.cluster.leadership();
     let mut actors: Option<LeaderActors> = None;

@@ -28,7 +28,7 @@ const SEARCH_EVERY: Duration = Duration::from_secs(5);
 /// The wait before a plan that changed nothing is proposed again, and between plans while a machine is late.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
-/// Runs for one term.
+/// Places waiting jobs on hosts, and fails those that match no host for too long. Runs for one term of leadership.
 pub(crate) async fn run(tools: Tools) {
     tokio::select! {
         () = place(&tools) => {}

@@ -171,7 +171,8 @@ impl Driver<'_> {
 /// The result of a stage; `None` after a transient error.
 type Outcome = Option<Result<(), ReleaseFailure>>;
 
-/// A client with the rights of the caller of a release or a restore, for as long as this attempt may execute that.
+/// Returns a client for this node's own API that has the rights of the user who started a release or a restore. The
+/// rights last as long as `attempt` may execute it.
 pub(super) fn client_of_attempt(api: &Api, attempt: u128, entropy: &Arc<dyn Entropy>) -> Client {
     Client::over(Arc::new(OwnApi {
         api: api.clone(),

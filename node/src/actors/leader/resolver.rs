@@ -70,8 +70,8 @@ impl Resolver {
     }
 }
 
-/// Announces the call with a command, makes it, and removes the task with another command. If that is not
-/// committed, another call follows.
+/// Delivers the completion callback of a task: commits `Resolving`, posts the callback, and commits `Resolved`, which
+/// removes the task. If `Resolved` is not committed, the callback is posted again later.
 async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<Task>) {
     let guid = || task.guid.clone();
     let is_announced = commit(cluster, TaskCommand::Resolving { guid: guid() }).await;

@@ -279,6 +279,7 @@ impl Actor for Steward {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.reconcile(ctx);
         ctx.run_interval(POLL_INTERVAL, Self::reconcile);
+        // A new cluster starts at the first version, and its users wait for the newest one, so poll sooner.
         if self.tools.cluster.view().state().version() == versions::FIRST {
             for after in EARLY_POLLS {
                 ctx.run_later(after, Self::reconcile);

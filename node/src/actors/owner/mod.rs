@@ -53,7 +53,7 @@ pub struct Owner {
 pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
     let mut hints = cluster.request_changes();
     while let Some(touched) = hints.next().await {
-        // This waits until the poll has ended. So all changes meanwhile lead to one more poll.
+        // `send` waits until the owner has handled the message, so all changes meanwhile are merged into the next one.
         if owner.send(OwnerMessage::Changed(touched)).await.is_err() {
             return;
         }

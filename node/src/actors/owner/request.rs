@@ -104,7 +104,7 @@ impl Request {
         deliver(self.sequences.entry(sequence).or_insert_with(start), change);
     }
 
-    /// Passes an end to the sequence of its job.
+    /// Passes the outcome of a try that has ended to the sequence actor of its job.
     fn ended(&self, key: TryKey, outcome: Arc<Outcome>) {
         let view = self.cluster.view();
         let sequence = view.state().requests.get(&self.id).and_then(|live| {

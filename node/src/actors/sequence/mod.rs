@@ -133,7 +133,8 @@ impl Sequence {
         Self { request, span: Span::current(), tools, alarm, held, retry_timers, waits, dismissed: false }
     }
 
-    /// Compares all tries with the state, in which only these jobs have work.
+    /// Reconciles `jobs`, which are all jobs that have work in the state, and every job for which this actor still
+    /// holds a try or a retry timer.
     fn reconcile_all(&mut self, mut jobs: Vec<JobId>, ctx: &mut Context<Self>) {
         jobs.extend(self.held.keys().chain(self.retry_timers.keys()).map(|key| key.job));
         jobs.sort_unstable();
@@ -245,7 +246,8 @@ impl Sequence {
         }
     }
 
-    /// Follows an adopted try. The event of its end may have come before this actor held it.
+    /// Takes over a try that survived a restart. Looks it up in the executor's register, because it may have ended
+    /// before this actor could get the event.
     fn resume(&mut self, key: TryKey, stop_requested: bool, ctx: &mut Context<Self>) {
         sometimes!("a try is adopted");
         if stop_requested {

@@ -24,8 +24,8 @@ pub(super) struct HeldView {
     pub(super) stopping: bool,
 }
 
-/// Chooses the actions. `wanted` has the tries of the state, each with whether it must stop. `held` and
-/// `retry_timers` are those that the actor has.
+/// Returns the actions that bring the actor in line with the state. The state has the `wanted` tries, each with whether
+/// it must stop, and the waiting `retries`. The actor has the `held` tries and the `retry_timers`.
 pub(super) fn plan(
     wanted: &BTreeMap<TryKey, bool>,
     retries: &BTreeSet<TryKey>,

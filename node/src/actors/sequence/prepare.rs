@@ -62,7 +62,7 @@ pub(super) enum Obstacle {
 }
 
 impl PreparedTry {
-    /// The end of a step whose `if` is false.
+    /// Returns a try that is already complete, for a step whose `if` is false.
     pub(super) fn skipped(now: Timestamp) -> Self {
         Self::Run(Run::Done(Box::new(Outcome {
             skipped: true,
@@ -108,7 +108,8 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJo
     Some(PreparedTry::Run(Run::Done(Box::new(outcome))))
 }
 
-/// Returns once the acceptance of an offer is committed; `None` if the offer is withdrawn.
+/// Tells the cluster that this host accepts an offered try, and retries until that is committed. Returns `None` if the
+/// offer is withdrawn first.
 async fn accept(tools: &TryTools, id @ TryId { request, job, try_no, epoch, .. }: TryId) -> Option<()> {
     while tools.host.link.report(HostReport::TryAccepted { request, job, try_no, epoch }).await
         != Ok(ReportOutcome::Accepted)

@@ -112,7 +112,7 @@ impl Sequence {
                     Err(_) => break None,
                 }
             };
-            // A refusal fails only a try that still runs. Most just mean that it already has its child, or has ended.
+            // Most refusals mean that the try already has its child, or has ended. So fail it only if it still runs.
             let still_runs = || {
                 cluster
                     .view()

@@ -18,7 +18,8 @@ pub(super) fn limits(&StepResources { memory_mb, cpu_millis, .. }: &StepResource
     (limits != Resources::default()).then_some(limits)
 }
 
-/// Makes sure that each volume has its directory, as the cell does for a task.
+/// Returns the bind mounts of a step, and creates missing volume directories. Waits for a volume that the step may
+/// write to until it is not paused.
 pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Result<Vec<Bind>, Obstacle> {
     let cell = host.cell.as_ref().ok_or_else(|| "this machine is no longer a cell".to_owned())?;
     let drivers = &*cell.drivers;

@@ -69,7 +69,7 @@ impl TryTools {
         }
     }
 
-    /// Removes the inputs of the tries that the source no longer has.
+    /// Removes the input directories of the tries that are no longer assigned to this node.
     pub(in crate::actors) fn remove_unused_inputs(&self) {
         for key in self.staged.borrow_mut().extract_if(.., |key| self.snapshot().job(self.id(*key)).is_none())
         {
@@ -92,7 +92,8 @@ impl TryTools {
         }
     }
 
-    /// Whether this node knows of a stop for a try. Its notice may still be on the way to the actor of the try.
+    /// Whether the newest state or assignment on this node asks a try to stop. The try's actor may not have been told
+    /// yet.
     pub(super) fn is_stop_requested(&self, key: TryKey) -> bool {
         let newest = match &self.source {
             WorkSource::Owner(..) => self.snapshot(),

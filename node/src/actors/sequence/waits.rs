@@ -56,6 +56,7 @@ impl Sequence {
     /// Ends the waits that are over, and sets the timer for the next one.
     pub(super) fn fire_timers(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
+        // End only a batch in each turn of the actor, so that its reports are sent before the next turn.
         for _ in 0..ENDS_MAX {
             match self.waits.pop(now) {
                 Some(Wait::Try(key)) => self.wait_ended(key, ctx),

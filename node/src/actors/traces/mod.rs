@@ -161,7 +161,7 @@ fn read_spans(
 }
 
 impl EventCursor {
-    /// After the newest event.
+    /// Returns a cursor positioned after the newest event, with the running requests that the node `me` owns.
     fn after_all(state: &State, me: NodeId) -> Self {
         let running = state.requests.in_state(RequestState::Running);
         let is_mine = |live: &&LiveRequest| live.progress.owner.is_some_and(|owner| owner.node == me);
@@ -169,7 +169,8 @@ impl EventCursor {
         Self { next: state.history.next(), owned: Arc::new(owned) }
     }
 
-    /// Moves behind these events. Returns the requests that have finished and that this node owned last.
+    /// Advances the cursor past these events, and tracks which requests the node `me` owns. Returns the requests that
+    /// have finished while it was their owner.
     fn advance(&mut self, events: &[RecordedEvent], me: NodeId) -> Vec<RequestId> {
         let mut finished = Vec::new();
         for recorded in events {

@@ -299,7 +299,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Writes the file for scripts, but not before all nodes were ready.
+    /// Writes the file that lists the nodes for scripts, if one was requested. Does nothing until all nodes have been
+    /// ready once.
     fn write_ready_file(&self) -> Result<(), DevError> {
         if !self.was_ready {
             return Ok(());
@@ -312,7 +313,7 @@ impl Cluster<'_> {
     async fn greet(&self) {
         let took = self.begun.elapsed();
         let program = std::env::args().next().unwrap_or_else(|| "capstan".to_owned());
-        // Not from the directory, since a push may have replaced its specs.
+        // Ask a node instead of reading the spec directory, because a push may have replaced those specs.
         let requests = node_process::requests_of(&self.layout.nodes[0]).await;
         let context = capstan_cli::current_context();
         let text = greeting::text(&self.layout, took, &requests, &program, context.as_deref());

@@ -150,7 +150,8 @@ fn remove(table: &mut Table, section: &str, key: &str) {
     }
 }
 
-/// An equal part of the default range for each node, since all are on this machine.
+/// Returns the range of instance ports for the server or worker at `position`. All of them run on this machine, so each
+/// gets an equal share of the default range.
 fn instance_ports(position: usize, layout: &ClusterLayout) -> String {
     let all = CellSettings::default().ports;
     let machines = layout.nodes.len() + layout.workers.last().map_or(0, |worker| worker.number);

@@ -47,13 +47,14 @@ impl WorkerLayout {
     pub(super) async fn is_ready(&self, client: &Client, age: Duration) -> bool {
         let Some(id) = self.id() else { return false };
         match client.machine(&id.to_string()).await {
+            // A stopped worker also looks drained until its new process has connected, so allow time for that.
             Ok(machine) if machine.state == MachineState::Draining => age > DRAINED_AFTER,
             Ok(machine) => machine.state == MachineState::Up,
             Err(error) => matches!(error.status(), Some(401 | 403)),
         }
     }
 
-    /// Leaves a join token in its directory, unless it has joined.
+    /// Creates a join token and writes it to the worker's directory, unless the worker has already joined.
     pub(super) async fn invite(&self, client: &Client) -> Result<(), DevError> {
         if self.id().is_some() {
             return Ok(());
@@ -67,7 +68,8 @@ impl WorkerLayout {
     }
 }
 
-/// The workers in `directory`: as many as `wanted`, or else as many as it has.
+/// Returns the layouts of the first `wanted` workers in `directory`. Without `wanted`, returns those whose directories
+/// already exist.
 pub(super) fn plan(directory: &Path, wanted: Option<usize>) -> Result<Vec<WorkerLayout>, DevError> {
     let all = (1..=WORKERS_MAX)
         .map(|number| WorkerLayout { number, directory: directory.join(format!("w{number}")) });

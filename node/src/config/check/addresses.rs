@@ -78,7 +78,8 @@ pub(super) fn listeners(
     [http, peer]
 }
 
-/// The address to listen on: the given one, or that of this voter.
+/// Returns the address to listen on: the one `given` in `setting`, or else `own`, the address of this voter. Adds a
+/// problem if `own` is needed but is not an IP address with a port.
 fn listener(
     setting: &str,
     given: Option<SocketAddr>,
@@ -201,7 +202,7 @@ fn is_loopback(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// What to change, unless `host` is a name or the IP address of one machine.
+/// Returns advice on how to correct `host`, or `None` if it is a valid host name or the IP address of one machine.
 fn host_remedy(host: &str) -> Option<&'static str> {
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     match ip.or_else(|_| host.parse::<SocketAddr>().map(|address| address.ip())) {

@@ -306,7 +306,8 @@ fn check_cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<St
     }
 }
 
-/// Checks the paths of a cell. Processes with other working directories use them.
+/// Checks that the paths of a cell are absolute, because processes with other working directories use them. Also checks
+/// that the directory of the volumes does not overlap the data directory.
 fn check_cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
     let directories = given.folders.iter().map(|path| ("cell.folders", path));
     let devices = given.devices.iter().map(|path| ("cell.devices", path));
@@ -329,8 +330,8 @@ fn check_cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Ve
     }
 }
 
-/// Checks the settings of backups. A missing directory is only a doubt: its disk may be away for a while, and
-/// the node must run without it.
+/// Checks the backup settings. A missing directory is only a warning, added to `doubts`: its disk may be unavailable
+/// for a while, and the node must run without it.
 fn check_backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
     expand_home("backup.directory", &mut given.directory, problems);
     let Some(directory) = &given.directory else { return };
@@ -342,8 +343,8 @@ fn check_backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: 
     }
 }
 
-/// Replaces the level by the filter for the log. A wrong level that earlier versions accepted is a doubt, not
-/// a problem.
+/// Replaces `log.level` with the corresponding log filter, or with the default if it is invalid. An invalid level is an
+/// error, unless earlier versions accepted it. Then it is only a warning, added to `doubts`.
 fn check_log_level(log: &mut LogSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
     let default = LogSettings::default().level;
     if log.level.trim().is_empty() {

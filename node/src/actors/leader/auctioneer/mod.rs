@@ -118,8 +118,8 @@ impl AuctionState {
         work
     }
 
-    /// Runs the auction. While the brake holds, a task without a cell waits instead of failing: a worker may take it
-    /// afterwards.
+    /// Runs the auction. `is_braked` means that the mass-loss circuit breaker is on, and the auction leaves out the
+    /// workers. A task that finds no cell then gets no result and keeps waiting, because a worker may take it later.
     fn plan(&mut self, work: Vec<AuctionWork>, is_braked: bool) -> Vec<AuctionResult> {
         let mut outcomes = auction::plan(&mut self.auction, work);
         outcomes.retain(|outcome| {

@@ -106,7 +106,8 @@ fn is_blocked(state: &State, job: &RepositoryJob, tools: &Tools) -> bool {
     !is_ready || job.obstacle(state, tools.clock.wall().max(state.log_time())).is_some()
 }
 
-/// Runs one attempt, and reports its outcome. Fails if the job needs another attempt.
+/// Runs one attempt at a backup job, and reports its log and its outcome. A transient error is returned for a retry
+/// instead, unless `is_last` is set. Stops early if the attempt loses its claim on the job.
 async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
     let journal = Journal::default();
     let work = async { Attempt::new(id, tools, journal.clone()).await?.execute().await };
@@ -222,7 +223,7 @@ impl Attempt {
         self.tools.cluster.view().state().clone()
     }
 
-    /// The cluster's newest state, if this attempt still has its job there.
+    /// Reads the state linearizably, and fails unless this attempt still holds the claim on its job.
     pub(super) async fn confirmed_state(&self) -> Result<State, JobError> {
         let view = self.tools.cluster.read(Consistency::Linearizable).await;
         let state = view.map_err(|error| JobError::transient(error.to_string()))?.state().clone();

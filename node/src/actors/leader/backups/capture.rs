@@ -40,7 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_BYTES_MAX: usize = 4_096;
 const NODE_REMEDY: &str = "capstan cluster doctor; the next backup tries again";
 
-/// The method of each volume. One without a safe method fails the backup, unless nothing writes to it.
+/// Chooses the backup method of each volume: the configured one, or else one that fits what its node reports about it.
+/// Fails if a volume has no safe method and something writes to it.
 pub(super) async fn methods(
     attempt: &Attempt,
     state: &State,
@@ -213,7 +214,8 @@ async fn poll(attempt: &Attempt, node: NodeId, request: &CaptureRequest) -> Resu
     }
 }
 
-/// Fails as soon as something writes to a volume that is read as idle.
+/// Polls a capture that assumes that its volumes are idle, and fails as soon as something writes to them. Never returns
+/// for other capture modes.
 async fn fail_on_write(
     attempt: &Attempt,
     node: NodeId,

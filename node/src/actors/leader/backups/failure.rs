@@ -27,7 +27,7 @@ impl JobError {
         Self::Damaged(BackupFailure::new(message, RepositoryError::Damaged(String::new()).next_step()))
     }
 
-    /// Puts what was attempted before the message.
+    /// Prefixes the error's message with `cannot WORK: `.
     pub(super) fn during(mut self, work: &str) -> Self {
         let (Self::Transient(failure) | Self::Failed(failure) | Self::Damaged(failure)) = &mut self;
         *failure = BackupFailure::new(format!("cannot {work}: {}", failure.message), &failure.next);

@@ -126,6 +126,7 @@ impl BlobContent<'_> {
         }
     }
 
+    /// Reads and discards the blob's bytes up to the offset `end`. Does nothing if the blob is already in memory.
     async fn skip_to(&mut self, end: u64) -> Result<(), JobError> {
         let Self::Unread { reader, offset } = self else { return Ok(()) };
         while *offset < end {

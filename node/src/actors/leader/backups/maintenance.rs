@@ -21,6 +21,7 @@ use super::{
 /// So many changes of the catalog fit into one command.
 const CHANGES_PER_COMMAND: usize = 500;
 
+/// Runs a maintenance job: checks the backup that the job names, or else prunes or scans the repository.
 pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     match attempt.job.backup {
         Some(backup) => check(attempt, backup).await,

@@ -46,7 +46,7 @@ pub struct BackupTools {
     pub sessions: Arc<dyn ExecSessions>,
 }
 
-/// Runs for one term.
+/// Starts the backup jobs that are due and executes all backup jobs, for one term of leadership.
 pub(super) async fn run(term: u64, tools: Tools) {
     tokio::select! {
         biased;

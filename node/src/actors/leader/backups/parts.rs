@@ -106,7 +106,8 @@ impl PartWriter {
         Ok(self.snapshot.write(bytes).await?)
     }
 
-    /// Call it only if the source has ended without an error.
+    /// Completes the snapshot, and returns the description of the saved part. Call it only if the source has ended
+    /// without an error.
     pub(super) async fn finish(self) -> Result<Part, JobError> {
         let Self { snapshot, meter, kind, name, taken_at } = self;
         let snapshot = snapshot.finish().await?;
@@ -133,7 +134,8 @@ impl PartReader {
         }
     }
 
-    /// The next piece, with at most so many bytes. `None` comes only if the whole part has matched its checksum.
+    /// Returns the next piece of the part, with at most `bytes_max` bytes. At the end, verifies the part's size and
+    /// checksum, and returns `None` if they match.
     pub(super) async fn next(&mut self, bytes_max: usize) -> Result<Option<Bytes>, JobError> {
         while self.rest.is_empty() {
             let Some(piece) = self.pieces.try_next().await? else { return self.check().map(|()| None) };

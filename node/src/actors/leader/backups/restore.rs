@@ -207,8 +207,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// The lost volumes of the stack that are younger than the backup. They begin empty: otherwise the stack would get
-    /// no more backups.
+    /// Returns the stack's lost volumes that are not in the backup because they were created after it. The restore
+    /// recreates them empty, since the stack would otherwise get no more backups.
     fn lost_without_backup(&self, state: &State, wanted: &[WantedVolume]) -> Vec<WantedVolume> {
         let subject = &self.attempt.job.subject;
         let present = match subjects::all(state).remove(subject) {
@@ -222,7 +222,8 @@ impl Restorer<'_> {
             .collect()
     }
 
-    /// Chooses the node of each volume, and of the services that were pinned to a removed one. Returns the volumes to fill.
+    /// Returns the volumes that the restore has to fill, each with the node that gets it. Also chooses new nodes for
+    /// the services that were pinned to a removed one.
     async fn place(&mut self, wanted: &[WantedVolume]) -> Result<Vec<RestoredVolume>, JobError> {
         let state = self.attempt.state();
         let job = self.attempt.job.number;
@@ -242,6 +243,7 @@ impl Restorer<'_> {
 
         let mut cells = BTreeMap::new();
         for name in to_fill.iter().map(|volume| &volume.name) {
+            // If this job has already begun to transfer the volume, pass on the node that receives it.
             let receiver = own_transfer(name).as_ref().and_then(Transfer::receiver);
             cells.insert(name.to_string(), receiver.map(cell_id));
         }
@@ -343,7 +345,7 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// The values that the secrets of a backup have now.
+    /// Returns the current values of the secrets that the backup contains. Leaves out those that cannot be read.
     async fn present_secrets(&self, stack: &StackBackup) -> BTreeMap<String, Vec<u8>> {
         let state = self.attempt.state();
         let mut present = BTreeMap::new();
@@ -470,8 +472,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// Sets the backup policy of each volume that has none. A volume that had been removed gets its method back. A copy
-    /// of a stack gets no backups.
+    /// Sets the backup policy of each volume that has none, so that a volume that had been removed gets its policy back
+    /// from the backup. If the restore makes a copy of a stack, turns backups of the copy off instead.
     async fn set_policies(&self, wanted: &[WantedVolume]) {
         for WantedVolume { name, policy, .. } in wanted {
             let mut policy = policy.clone();

@@ -218,8 +218,9 @@ impl Backup<'_> {
         Ok(parts)
     }
 
-    /// The parts of the newest backup that have these images. A restore looks for a lost image in the newest backup, so
-    /// the next one must keep it. An image whose push has not ended is in no backup.
+    /// Returns the parts of the newest backup that contain the images `names`, so that the next backup can keep them: a
+    /// restore looks for a lost image only in the newest backup. Images that it lacks, such as one whose push has not
+    /// finished, are left out.
     async fn earlier_images(&self, names: &[String]) -> Result<Vec<Part>, JobError> {
         if names.is_empty() {
             return Ok(Vec::new());

@@ -82,7 +82,9 @@ impl Session {
 }
 
 impl SessionOutput<'_> {
-    /// The next piece, which is empty if the command has written nothing for a while. `None` once that has exited with 0.
+    /// Returns the next piece of the command's standard output, which is empty if it has written nothing for a while.
+    /// Returns `None` once the command has exited with 0. Any other end is an error, with the tail of standard error if
+    /// there is any.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, JobError> {
         let Session { sessions, node, key } = self.session;
         let output = sessions.read(*node, key.clone(), self.offset).await.map_err(lost)?;

@@ -29,7 +29,7 @@ pub(super) struct RestoredVolume {
     pub(super) node: NodeId,
 }
 
-/// Stages the volumes that an earlier attempt has not.
+/// Stages each volume on its node, except those that an earlier attempt has already staged.
 pub(super) async fn stage_all(attempt: &Attempt, mut volumes: Vec<RestoredVolume>) -> Result<(), JobError> {
     let state = attempt.state();
     let phases = restore::transfers(&state, attempt.job.number);
@@ -43,7 +43,8 @@ pub(super) async fn stage_all(attempt: &Attempt, mut volumes: Vec<RestoredVolume
     Ok(())
 }
 
-/// Refuses missing room and mount points, before any data travels.
+/// Fails before any data is transferred if a node lacks the disk space for its volumes, or if the directory of a volume
+/// is a mount point.
 async fn check_cells(attempt: &Attempt, volumes: &[RestoredVolume]) -> Result<(), JobError> {
     let mut needed = BTreeMap::<NodeId, u64>::new();
     for RestoredVolume { name, part, node } in volumes {

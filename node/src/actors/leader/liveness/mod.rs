@@ -114,6 +114,7 @@ impl Liveness {
 
     fn reconcile_workers(&mut self, state: &State, now: Duration, ctx: &mut Context<Self>) {
         let Some(mut table) = self.tools.workers.table_of_term(self.term) else { return };
+        // Limit the number of proposals in flight.
         let room = PROPOSED_MAX.saturating_sub(self.proposed.len());
         let steps = self.workers.plan(&mut table, state, now, room, &self.proposed);
         drop(table);

@@ -36,7 +36,8 @@ pub(super) struct HeartbeatView<'a> {
 }
 
 impl HeartbeatView<'_> {
-    /// The time without heartbeats of an incarnation; `None` for some time after reports may have been missed.
+    /// Returns how long an incarnation has sent no heartbeat, counted at most from the start of this leadership.
+    /// Returns `None` if this leader's own reception was recently interrupted, because it may have missed heartbeats.
     fn silence_of(&self, incarnation: Incarnation) -> Option<Duration> {
         let report = self.seen.iter().find(|node| node.incarnation == incarnation);
         let mut without_report = self.leading_for;
@@ -53,7 +54,7 @@ impl HeartbeatView<'_> {
         self.seen.iter().any(|node| node.incarnation == incarnation) || (self.has_heard_worker)(incarnation)
     }
 
-    /// Whether the last report of this incarnation is recent enough for a cell.
+    /// Whether the last heartbeat of this incarnation is recent enough that its cell does not count as silent.
     fn has_recent_report_of(&self, incarnation: Incarnation) -> bool {
         let is_recent =
             |node: &SeenNode| node.incarnation == incarnation && node.silence <= self.cell_silent_after;
@@ -118,8 +119,9 @@ pub(super) fn plan(heartbeats: &HeartbeatView<'_>, state: &State, at: Timestamp)
     server_changes.chain(cell_changes).collect()
 }
 
-/// Whether a server that could own a new request has not reported to this leader. After an outage of the whole
-/// cluster, State still has the dead incarnations, and a start that catches up would be lost with one of them.
+/// Whether a server that could own a new request has not reported to this leader yet. After an outage of the whole
+/// cluster, the state still lists the dead incarnations. A request that makes up for a missed start could be given to
+/// one of them, and be lost with it.
 pub(crate) fn is_server_missing(state: &State, seen: &[SeenNode]) -> bool {
     let mut owners =
         state.nodes.values().filter(|record| record.is_available()).map(|record| record.incarnation);

@@ -16,8 +16,9 @@ impl Reception {
         Self { interrupted_at: now, polled_at: now }
     }
 
-    /// Returns the time since the last interruption. A leader without a quorum acknowledges no heartbeat, and one that
-    /// hung has missed some.
+    /// Returns how long this leader has received heartbeats without an interruption. A lost quorum is an interruption,
+    /// because the leader then acknowledges no heartbeats. So is a long gap between two polls, because the leader has
+    /// hung and missed some.
     pub(super) fn poll(&mut self, now: Duration, has_quorum: bool) -> Duration {
         let has_hung = now.saturating_sub(self.polled_at) > RECEIVING_MIN;
         if (has_hung || !has_quorum) && !capstan_model::mutant!("missed-reports-ignored") {
