@@ -82,12 +82,14 @@ pub(crate) struct Identity {
     pub(crate) dir: PathBuf,
 }
 
-/// Creates the directory of a container with its socket. The socket stays, so that later callers are refused.
+/// Creates the directory of a container, and listens on the socket in it. The socket file outlives the container, so
+/// that later callers are refused instead of waiting for it to appear.
 pub(crate) fn listen(dir: &Path) -> io::Result<UnixListener> {
     let listening = || {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let dir = File::open(dir)?;
-        // Between bind and listen, a caller would be refused, and conclude that the container has ended.
+        // Bind under a temporary name. Between bind and listen, a caller would be refused, and conclude that the
+        // container has ended.
         let new = path_of(&dir).join("new.sock");
         let _ = fs::remove_file(&new);
         let listener = UnixListener::bind(&new)?;
@@ -161,7 +163,8 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
     }
 }
 
-/// Passes on signals and the size of the terminal. That fails only if the program has ended.
+/// Forwards `signals` to the program through `socket`, and copies each new window size to its `terminal`. Errors are
+/// ignored, because they occur only after the program has ended.
 fn forward_signals(signals: SigSet, mut socket: UnixStream, terminal: Option<OwnedFd>) {
     while let Ok(signal) = signals.wait() {
         if signal != Signal::SIGWINCH {
@@ -176,6 +179,7 @@ fn forward_signals(signals: SigSet, mut socket: UnixStream, terminal: Option<Own
 struct RawMode(Termios);
 
 impl RawMode {
+    /// Switches the terminal to raw mode, and remembers the previous settings for the drop.
     fn enter() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut raw = before.clone();
@@ -222,7 +226,7 @@ pub(crate) fn drop_capabilities() -> io::Result<()> {
     Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
 }
 
-/// See [`Call::Network`].
+/// Asks the launcher in `dir` for its own user namespace and the network namespace of its container, in that order.
 pub(crate) fn network_namespaces(dir: &Path) -> io::Result<[OwnedFd; 2]> {
     let socket = connect(dir)?;
     send(&socket, &Call::Network)?;

@@ -79,7 +79,7 @@ impl Sockets {
         self.addresses.values().map(listen).collect()
     }
 
-    /// For the program with this process id.
+    /// Returns the `LISTEN_*` environment variables of sd_listen_fds(3) for the program with the process id `pid`.
     pub(crate) fn variables(&self, pid: u32) -> Vec<(String, String)> {
         let names = Vec::from_iter(self.addresses.keys().map(String::as_str));
         let values =
@@ -87,21 +87,22 @@ impl Sockets {
         values.map(|(name, value)| (format!("LISTEN_{name}"), value)).into()
     }
 
-    /// Blocks until the check passes. Afterwards only the program has the sockets, so the ports close when it
-    /// closes them.
+    /// Blocks until the health check passes, and then lifts the TTL filter that has held callers back. It drops
+    /// `sockets`, so that the ports close when the program closes its own copies.
     pub(crate) fn open_when_healthy(&self, sockets: Vec<OwnedFd>) {
         let Some((address, request)) = &self.check else { return };
         while !is_healthy(address, request).unwrap_or(false) {
             thread::sleep(POLL_INTERVAL);
         }
         for socket in sockets {
-            // The same call has worked before.
+            // The error is ignored, because setting this option succeeded when the socket was opened.
             let _ = set_min_ttl(&socket, 0);
         }
     }
 }
 
-/// Gives the sockets their descriptors in the process of a command. It has copies of them until it is dropped.
+/// Makes the process of `command` inherit `sockets` as consecutive descriptors from [`FIRST_FD`] on. `command` holds
+/// copies of the sockets until it is dropped.
 #[expect(unsafe_code, reason = "std passes only the standard streams")]
 pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()> {
     // The copies lie above all target descriptors, so that no dup2 overwrites a socket that is still needed.

@@ -52,6 +52,8 @@ impl OutputCopiers {
         Ok([input, self.output(io::stdout())?, self.output(io::stderr())?])
     }
 
+    /// Returns a pipe whose data ends up in `stream`: the stream itself if it can be shared, or else a new pipe that a
+    /// thread copies from.
     fn output(&mut self, stream: impl AsFd) -> io::Result<OwnedFd> {
         shareable(stream)?.or_else(|other| {
             let (reader, writer) = open_pipe()?;
@@ -88,6 +90,7 @@ impl OutputCopiers {
 
 impl Drop for OutputCopiers {
     fn drop(&mut self) {
+        // Closing this pipe tells the copiers that the program has ended.
         self.running = None;
         for copier in self.copiers.drain(..) {
             let _ = copier.join();
@@ -102,14 +105,15 @@ pub(crate) fn copy_input(from: OwnedFd, to: OwnedFd) -> io::Result<()> {
     thread::Builder::new().spawn(move || while copy_some(&mut from, &mut to).is_some() {}).map(drop)
 }
 
-/// `None` once either side is closed.
+/// Copies one chunk, and returns its length. Returns `None` once either side is closed.
 fn copy_some(from: &mut File, to: &mut File) -> Option<usize> {
     let mut buffer = [0; BUFFER_BYTES];
     let count = from.read(&mut buffer).ok().filter(|count| *count > 0)?;
     to.write_all(&buffer[..count]).ok().map(|()| count)
 }
 
-/// A copy of the descriptor: `Ok` if it is a pipe, which then is open [`FOR_ALL`].
+/// Duplicates the descriptor of `stream`. The inner result is `Ok` if it is a pipe that could be given the mode
+/// [`FOR_ALL`], so that a container can reopen it. Otherwise the duplicate is returned as `Err`.
 fn shareable(stream: impl AsFd) -> io::Result<Result<OwnedFd, OwnedFd>> {
     let fd = stream.as_fd().try_clone_to_owned()?;
     let is_shareable = fstatfs(&fd)?.f_type == PIPEFS_MAGIC && fchmod(&fd, FOR_ALL).is_ok();

@@ -20,7 +20,7 @@ const LIBEXEC: &str = "/usr/libexec/catatonit:/usr/libexec/podman";
 /// The oldest versions that work: skopeo needs `--preserve-digests`, and crun must create a missing `WORKDIR`.
 const VERSIONS_MIN: [(&str, (u32, u32)); 2] = [("skopeo", (1, 6)), ("crun", (1, 5))];
 
-/// Rejects the programs that would run the trial container, but not every image.
+/// Fails if a required tool is too old. Such a version would pass the trial container, but fail on some images.
 pub(crate) fn check_versions() -> io::Result<()> {
     for (name, oldest @ (major, minor)) in VERSIONS_MIN {
         let (version, numbers) = version(name)?;
@@ -54,7 +54,8 @@ pub(crate) fn find(name: &str) -> io::Result<PathBuf> {
     found.ok_or_else(|| with_remedy(format_args!("{name} is not installed"), INSTALL))
 }
 
-/// A command that sees no secret, and whose errors [`finish`] reports.
+/// Prepares a command for the tool `name`. Its environment is empty, so it sees no secrets, and its standard error is
+/// captured for [`finish`].
 pub(crate) fn command(name: &str) -> io::Result<Command> {
     let mut command = Command::new(find(name)?);
     command.env_clear().stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -34,7 +34,8 @@ pub(crate) fn enter_image_namespace() -> io::Result<()> {
     enter(IDS, 0)
 }
 
-/// The same, but this process is root, and the range begins at 1. It can then read the files of all containers.
+/// Moves this process into a user namespace in which it is root, and the ids of containers begin at 1. It can then read
+/// the files of all containers. It must have only one thread. Later calls do nothing.
 pub fn enter_launcher_namespace() -> io::Result<()> {
     static IS_INSIDE: AtomicBool = AtomicBool::new(false);
     if !IS_INSIDE.load(Ordering::Relaxed) {
@@ -73,8 +74,8 @@ fn enter(own_id: u32, first_id: u32) -> io::Result<()> {
     })
 }
 
-/// Starts a process that stays outside the namespace, as the kernel demands. It writes the map after a line on
-/// its standard input.
+/// Starts a shell that writes the `uid` or `gid` map of this process once it gets a line on its standard input. The
+/// kernel requires that a process outside the new namespace writes the map.
 fn spawn_id_map_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
     let mut shell = tools::command("sh")?;
     if geteuid().is_root() {
@@ -113,7 +114,8 @@ pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
     }
 }
 
-/// The start of the first range of a user that is large enough.
+/// Returns the start of the user's first range with at least [`IDS`] ids. `entries` has the format of `/etc/subuid`,
+/// and `names` has the user's name and uid.
 fn find_range(entries: &str, names: [&str; 2]) -> Option<u32> {
     entries.lines().find_map(|line| match line.trim().split(':').collect::<Vec<_>>()[..] {
         [name, start, count] if names.contains(&name) && count.parse::<u32>().ok()? >= IDS => {

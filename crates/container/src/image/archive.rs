@@ -198,7 +198,7 @@ impl Entry {
         self.records.iter().rfind(|(name, _)| name == key.as_bytes()).map(|(_, value)| &**value)
     }
 
-    /// Reads a further part of the headers.
+    /// Reads the next `bytes` of this entry's headers. Their total size is limited, because they are kept in memory.
     fn read(&mut self, input: &mut impl Read, bytes: u64) -> io::Result<Vec<u8>> {
         self.header_bytes = self.header_bytes.saturating_add(bytes);
         if self.header_bytes > HEADERS_BYTES_MAX {

@@ -15,7 +15,8 @@ use rustix::fs::{Mode, OFlags};
 use super::{ImageError, hex, pull};
 use crate::request::{ChunkRequest, ChunkResponse, Store};
 
-/// Adds the blobs that `blobs` lacks, and returns the name of the manifest there. An error of `progress` ends it.
+/// Downloads the blobs of an image that the directory `blobs` lacks, and returns the file name of its manifest. An
+/// error from `progress` aborts the download.
 pub(super) fn download(
     store: &Store,
     image: &Image,

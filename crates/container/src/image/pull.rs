@@ -265,7 +265,8 @@ fn check_size(store: &Store, bytes: u64) -> io::Result<()> {
     Err(io::Error::other(format!("the image is larger than cell.images_max, {}", mib(store.bytes_max))))
 }
 
-/// The size of the regular files in `dir`, which skopeo is changing.
+/// Returns the total size of the regular files in `dir`. Errors are ignored, because skopeo changes the files
+/// meanwhile.
 fn file_bytes(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let files = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));

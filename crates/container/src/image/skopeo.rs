@@ -89,7 +89,7 @@ pub(super) fn download(
     // skopeo refuses a tag beside a digest.
     let source = Image { tag: None, digest: Some(digest.to_owned()), ..image.clone() };
     command.arg(format!("docker://{source}")).arg("oci:layout:image");
-    // Its cache of blobs goes away with the download.
+    // skopeo keeps its blob cache in `XDG_DATA_HOME`, so that cache is deleted together with `dir`.
     command.current_dir(dir).env("XDG_DATA_HOME", path::absolute(dir)?);
     let seconds = env::var(STALL_VARIABLE).ok().and_then(|seconds| seconds.parse().ok());
     let stall_max = seconds.map_or(STALL_TIME_MAX, Duration::from_secs);
@@ -97,6 +97,7 @@ pub(super) fn download(
     run(&mut command, stall_max, has_mirrors, progress).map(drop)
 }
 
+/// Prepares a skopeo command with the logins of the store. Adds `insecure_flag` if the registry of `image` is insecure.
 fn skopeo(store: &Store, image: &Image, args: &[&str], insecure_flag: &str) -> io::Result<Command> {
     let mut command = command(store, "skopeo")?;
     command.args(args).args(["--debug", "--authfile"]).arg(auth_file(store)?);
@@ -115,7 +116,7 @@ pub(super) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
 pub(super) fn command(store: &Store, program: &str) -> io::Result<Command> {
     let mut command = tools::command(program)?;
     command.envs(environment());
-    // Only helpers need the real home. skopeo reads settings there, and fails if it may not.
+    // Only credential helpers need the real home directory. skopeo reads settings there, and fails if it is unreadable.
     let has_home = env::var_os("HOME").is_some_and(|home| fs::read_dir(home).is_ok());
     if logins(store)?["credHelpers"].is_null() || !has_home {
         command.env("HOME", path::absolute(&store.dir)?);

@@ -85,7 +85,8 @@ impl Drop for Scratch {
 }
 
 impl Store {
-    /// The layers have setuid programs, so no other user may reach them.
+    /// Creates the directories of the store. They are closed to other users, because the layers contain setuid
+    /// programs.
     pub(super) fn create(&self) -> io::Result<()> {
         ["layers", "images", "tags", "scratch"].iter().try_for_each(|name| {
             DirBuilder::new().recursive(true).mode(0o700).create(self.dir.join(name)).map_err(at(&self.dir))
@@ -152,7 +153,8 @@ impl Store {
         DraftFile::create(scratch.dir.join("new"), 0o666, bytes)?.sync()?.rename(path).map_err(at(path))
     }
 
-    /// Returns the empty directory `name`. If another process has it, this calls `on_wait`, and waits.
+    /// Creates, locks and empties the scratch directory `name`. If another process holds the lock, this calls
+    /// `on_wait`, and waits.
     pub(super) fn scratch(&self, name: &str, mut on_wait: impl FnMut()) -> io::Result<Scratch> {
         let dir = self.dir.join("scratch").join(name);
         loop {
@@ -166,6 +168,7 @@ impl Store {
                     file.lock()
                 })
             })?;
+            // Without a lock, the previous holder has removed the directory, so the loop creates it again.
             if let Some(held) = held {
                 list(&dir)?.iter().try_for_each(|garbage| remove_all(garbage))?;
                 return Ok(Scratch { dir, _lock: held });

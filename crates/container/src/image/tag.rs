@@ -145,7 +145,8 @@ impl TagLookup<'_> {
     }
 }
 
-/// The login for the longest prefix of `name`. Docker writes URLs, whose paths mean nothing.
+/// Returns the login whose key is the longest prefix of the image `name`. Docker writes URLs as keys; only their hosts
+/// count.
 fn stored_login<'a>(logins: &'a Value, name: &str) -> Option<&'a str> {
     let matching = logins["auths"].as_object()?.iter().filter_map(|(key, login)| {
         let host_of_url = key.split_once("://").and_then(|(_, url)| url.split('/').next());
@@ -168,7 +169,7 @@ fn agent(registry: &str, is_insecure: bool) -> Agent {
     config.build().into()
 }
 
-/// Such as `docker.io/library/redis`.
+/// Returns the repository of an image with its canonical registry, such as `docker.io/library/redis`.
 fn full_name(image: &Image) -> String {
     let registry = canonical_registry(&image.registry);
     let library = if registry == HUB && !image.repository.contains('/') { "library/" } else { "" };
@@ -179,7 +180,8 @@ fn canonical_registry(registry: &str) -> &str {
     if matches!(registry, "" | "index.docker.io" | HUB_API) { HUB } else { registry }
 }
 
-/// The digest names a file of the store, so this checks its syntax.
+/// Returns the digest in the header of a registry's response, if it is well formed. It becomes a file name in the
+/// store, so it is validated by parsing it as part of an image reference.
 fn digest_of(response: &Response<Body>) -> Option<String> {
     let digest = header(response, "docker-content-digest")?;
     let image = Image::from_rootfs(&format!("docker:///image@{digest}"))?.ok()?;

@@ -206,7 +206,7 @@ impl LayerWriter<'_> {
     }
 }
 
-/// Archives have `/etc`, `./etc` and even `../etc` for `etc`.
+/// Turns a path in an archive into a plain relative path: `/etc`, `./etc` and even `../etc` all mean `etc`.
 fn normalize_path(path: &[u8]) -> PathBuf {
     let mut clean = PathBuf::new();
     for component in Path::new(OsStr::from_bytes(path)).components() {
@@ -293,7 +293,7 @@ fn set_xattrs(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
 fn container_id(id: u64) -> io::Result<u32> {
     match u32::try_from(id) {
         Ok(id @ ..=ID_MAX) => Ok(id),
-        // To chown(2), this means no owner.
+        // chown(2) takes this value as "leave the owner unchanged", so the file belongs to root.
         Ok(u32::MAX) => Ok(0),
         _ => Err(io::Error::other(format!(
             "its owner is {id}, and ids in containers end at {ID_MAX}; build the image with a lower id"

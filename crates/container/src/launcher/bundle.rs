@@ -128,7 +128,7 @@ impl Launch {
         self.container.tmpfs.iter().filter_map(|tmpfs| tmpfs.split(':').next())
     }
 
-    /// The paths to which the manifest has moved a secret, or else its usual one.
+    /// Returns the paths at which the container gets a secret: those that the manifest sets, or else the default path.
     fn secret_paths<'a>(&'a self, secret: &'a FileContent) -> Vec<&'a String> {
         let name = secret.path.rsplit('/').next();
         let moved = self.extras.paths.iter().filter(|(_, options)| name == Some(&options.secret));
@@ -143,7 +143,8 @@ impl Launch {
             .min_by_key(|(_, rest)| rest.as_os_str().len())
     }
 
-    /// The mount of the volume that a file is copied into, and the path below it.
+    /// If `file` is to be copied into a volume, returns the mount path of that volume, and the file's path relative to
+    /// it.
     pub(super) fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
         let (top, rest) = self.enclosing_mount(file.path.as_ref())?;
         let is_in_volume = self
@@ -154,7 +155,8 @@ impl Launch {
         (is_in_volume && !has_own_mount).then_some((top, rest))
     }
 
-    /// The directories to create in the mount at `top`: their paths, and the parts below it.
+    /// Returns the directories to create in the mount at `top`, each as its path in the container and its path relative
+    /// to `top`.
     pub(super) fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
         let directories = self.extras.paths.iter().filter(|(_, options)| options.directory);
         directories.filter_map(move |(path, _)| {
@@ -201,7 +203,8 @@ impl<'a> Bundle<'a> {
         Ok(())
     }
 
-    /// Creates a directory and those above it. crun would give them to root, and the user could add nothing to `~/.cache`.
+    /// Creates a directory and its ancestors, owned by the container's user. If crun created them, they would belong to
+    /// root, and the user could not write to a directory such as `~/.cache`.
     fn create_dirs_in_rootfs(&self, path: &Path) -> io::Result<()> {
         let root = File::open(ROOT)?;
         for dir in Vec::from_iter(path.ancestors()).into_iter().rev() {
@@ -329,7 +332,7 @@ impl<'a> Bundle<'a> {
         Ok(())
     }
 
-    /// The place of a path in a read-only directory.
+    /// If `path` lies in a staged read-only directory, returns the source of that directory, and `path` relative to it.
     fn locate_in_read_only_dir(&self, path: &str) -> Option<(&Path, PathBuf)> {
         let path = Path::new(path);
         let (top, rest) = self.launch.enclosing_mount(path.parent()?)?;
@@ -361,13 +364,15 @@ impl<'a> Bundle<'a> {
         }
     }
 
+    /// Registers a mount at `path` in the container. Returns its source in the bundle, which the caller has to create.
     fn add_staged_mount(&mut self, path: &str, read_only: bool) -> PathBuf {
         let source = Path::new(BUNDLE).join(format!("m{}", self.staged.len()));
         self.staged.push(StagedMount { source: source.clone(), path: path.to_owned(), read_only });
         source
     }
 
-    /// As [`Self::add_staged_mount`], but the files of an image get a place on disk.
+    /// As [`Self::add_staged_mount`], but content that comes from an image is stored on disk, because it may be too
+    /// large for memory.
     fn create(&mut self, path: &str, read_only: bool, is_dir: bool) -> io::Result<PathBuf> {
         if self.launch.options(path).image.is_empty() {
             return Ok(self.add_staged_mount(path, read_only));

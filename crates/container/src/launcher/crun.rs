@@ -50,7 +50,8 @@ pub(super) fn create(
     if !listeners.is_empty() {
         sockets::pass(create.arg(format!("--preserve-fds={}", listeners.len())), listeners)?;
     }
-    // A user may have only 200 keyrings. The seccomp profile hides ours.
+    // The container gets no keyring of its own, because a user may have only 200. The seccomp profile keeps it from
+    // using the inherited one.
     spawn(create.arg("--no-new-keyring"), pipes, Command::status)
 }
 

@@ -25,7 +25,7 @@ const OPTIONS: i32 = libc::PTRACE_O_TRACEEXEC
 
 /// Runs crun to its end, and then `prepare`. The program starts after both, or at once if the machine forbids tracing.
 pub(super) fn run(crun: &mut Command, prepare: impl FnOnce(Pid) + Send) -> io::Result<ExitStatus> {
-    // A thread of its own waits only for these processes, and its end releases them.
+    // The tracer has its own thread, so that it waits only for the traced processes, and its exit detaches them.
     thread::scope(|scope| {
         let tracer = thread::Builder::new().spawn_scoped(scope, || trace_until_exec(crun, prepare))?;
         tracer.join().expect("it does not panic")

@@ -37,8 +37,8 @@ pub(super) struct SecondStage<'a> {
 }
 
 impl SecondStage<'_> {
-    /// Starts it as a copy of this process. With an exec, it would need its own copy of the binary's relocated
-    /// constants, which are most of a launcher's memory.
+    /// Starts the second stage of the launcher as a fork of this process. After an exec, it would need its own copy of
+    /// the binary's relocated constants, which are most of a launcher's memory.
     #[expect(unsafe_code, reason = "std starts no process without an exec")]
     pub(super) fn spawn(self) -> io::Result<Pid> {
         let (mut reader, first_stage) = io::pipe()?;

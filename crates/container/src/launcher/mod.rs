@@ -117,7 +117,7 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     run(&plan, enter_listener)
 }
 
-/// Runs catatonit in an empty image.
+/// Tests whether this machine can run containers, by running `catatonit --version` in an empty image.
 pub(crate) fn trial((dir, uses_slirp): (PathBuf, bool)) -> io::Result<u8> {
     tools::find("skopeo")?;
     let enter_listener = enter::listen(&dir)?;
@@ -232,7 +232,7 @@ fn command(container: &Container, image: &ImageConfig) -> io::Result<Vec<String>
     Ok(command)
 }
 
-/// The files of a directory, as all users of a container see them below `path`.
+/// Reads the files in `dir`, and returns them as world-readable files below `path` in the container.
 fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
     let read = |entry: fs::DirEntry| {
         let path = format!("{path}/{}", entry.file_name().display());
@@ -242,7 +242,7 @@ fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
 }
 
 fn run(plan: &Plan, enter_listener: UnixListener) -> io::Result<u8> {
-    // In the namespace, this process loses its right to low ports.
+    // Listen first: once this process has entered the user namespace, it may not bind low ports.
     let listeners = network::listen(&plan.launch)?;
     start(plan, enter_listener, listeners, &network::Bridges::enter(&plan.launch)?)
 }

@@ -54,7 +54,8 @@ impl Launch {
         self.extras.one_off.iter().flat_map(|one_off| &one_off.unmounted)
     }
 
-    /// The conflicts in all volumes. One of them stops the whole copy, because the volumes may belong together.
+    /// Returns the files in all volumes that both the project and a program have changed. A single conflict stops the
+    /// copy into every volume, because the volumes may belong together.
     pub(super) fn conflicts(&self) -> io::Result<Vec<String>> {
         let mut conflicts = Vec::new();
         for offer in self.mounts.iter().filter_map(|mount| self.offer(mount)) {
@@ -66,11 +67,12 @@ impl Launch {
     }
 }
 
-/// Prints the comparison of each volume.
+/// Compares each volume with the local files that would be copied into it, and prints one line of JSON for each.
 pub(super) fn compare(plan: &Plan) -> io::Result<()> {
     let launch = packed::launch_with_packed_files(plan)?;
     let offers = Vec::from_iter(launch.mounts.iter().filter_map(|mount| launch.offer(mount)));
     for offer in &offers {
+        // `replace` names another mounted volume, which gets a backup before conflicting files are overwritten.
         let backup_path = launch.extras.one_off.as_ref().and_then(|one_off| one_off.replace.get(&offer.path));
         let backup =
             offers.iter().find(|other| Some(&other.path) == backup_path && other.volume != offer.volume);

@@ -12,7 +12,7 @@ use crate::{
     userns::CONTAINER_ROOT,
 };
 
-/// The launch as if its manifest listed all these files and directories.
+/// Returns a copy of the launch that also lists the files and directories that are packed into images.
 pub(super) fn launch_with_packed_files(plan: &Plan) -> io::Result<Launch> {
     let mut launch = plan.launch.clone();
     for (path, layer) in &plan.packed {

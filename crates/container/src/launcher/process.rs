@@ -114,8 +114,8 @@ impl Template {
         })
     }
 
-    /// Applies `pids_limit` to a new process. Linux counts by user namespace. A cgroup, or a limit that crun sets
-    /// before it enters that namespace, would count the threads of the launcher too.
+    /// Applies `pids_limit` to a new process as `RLIMIT_NPROC`, which Linux counts per user namespace. A cgroup, or a
+    /// limit that crun sets before it enters that namespace, would count the threads of the launcher too.
     pub(super) fn apply_pids_limit(&self, pid: nix::unistd::Pid) -> io::Result<()> {
         if self.pids_limit.is_none() {
             return Ok(());
@@ -212,7 +212,7 @@ pub(super) fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<St
     Ok(base.difference(dropped).union(added).iter_names().map(|(name, _)| format!("CAP_{name}")).collect())
 }
 
-/// A missing file is empty, and so is a FIFO or a device in its place.
+/// Reads the file at `path` in the file system `root`. Returns an empty string if it is missing, or not a regular file.
 fn read(root: &File, path: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
     if let Some(file) = open_in_root(root, path, OFlags::NONBLOCK | OFlags::NOCTTY)?

@@ -57,6 +57,8 @@ impl ProcessLimit {
         Ok(Some(Self { namespace, processes }))
     }
 
+    /// Makes `crun` start in the user namespace of this limit, with `RLIMIT_NPROC` set. Linux then counts all processes
+    /// of the container against that limit.
     pub(super) fn apply(self, crun: &mut Command) {
         let enter = move || {
             setns(&self.namespace, CloneFlags::CLONE_NEWUSER)?;

@@ -101,7 +101,8 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
     }))
 }
 
-/// As Docker does, these deny keyrings and nested user namespaces, which expose much of the kernel.
+/// Returns the seccomp rules that Capstan adds. Like Docker's, they deny keyrings, and unless `is_admin` also nested
+/// user namespaces, which expose much of the kernel.
 fn own_rules(is_admin: bool) -> Vec<Rule> {
     let rule = |names: &[&str], errno: Option<Errno>, args: Option<Vec<Value>>| Rule {
         names: names.iter().map(ToString::to_string).collect(),
@@ -122,7 +123,7 @@ fn own_rules(is_admin: bool) -> Vec<Rule> {
         rules.extend([
             rule(&["clone", "unshare"], None, Some(without_new_user)),
             rule(&["clone", "unshare"], Some(Errno::EPERM), Some(with_new_user)),
-            // seccomp cannot read its flags. The C library falls back to `clone`.
+            // seccomp cannot read the flags of `clone3`. After `ENOSYS`, the C library falls back to `clone`.
             rule(&["clone3"], Some(Errno::ENOSYS), None),
         ]);
     }

@@ -54,9 +54,10 @@ pub fn note_new_files(dir: &Path) -> io::Result<()> {
     fs::write(dir.with_extension("new"), "")
 }
 
-/// Ends the loan of containers that have ended. This process must have only one thread.
+/// Gives a directory that was lent to containers back to the work user, after they have ended. This process must have
+/// only one thread.
 pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
-    // The next step reports that a host process has replaced it.
+    // A host process has replaced the directory. The next step reports that.
     if dir.is_symlink() || !dir.is_dir() {
         return Ok(());
     }
@@ -110,10 +111,11 @@ pub(super) fn lend_to_user(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()>
     Ok(())
 }
 
+/// Adds ACLs to `dir` and all files below it, so that both the work user and containers can use them.
 fn share(dir: &File) -> io::Result<()> {
     report(SHARING_NOTE);
     add_acls(dir, &dir.metadata()?)?;
-    // The files of other users stay closed.
+    // Errors are ignored: the files of other users stay inaccessible.
     walk_breaking_hard_links(dir, |file, metadata| drop(add_acls(file, metadata)))
 }
 
@@ -126,7 +128,8 @@ pub(super) struct LentDirectory {
 }
 
 impl LentDirectory {
-    /// The parent of `dir` has to keep the other users of the machine out.
+    /// Begins a loan of `dir`: takes a shared lock on its parent, marks the parent as lent, and makes `dir` readable
+    /// for all. The parent must therefore keep the other users of the machine out.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
         let parent = File::open(dir.join(".."))?;
         let dir = File::open(dir)?;

@@ -117,7 +117,8 @@ impl Supervisor {
         Ok(received_sigterm)
     }
 
-    /// Asks the container to end. Process 1 gets its stop signal unless [`Self::terminate_all`] has found other processes.
+    /// Asks the container to stop. With `stop_wait`, the processes below process 1 get SIGTERM. Without it, or if there
+    /// are none, process 1 gets its stop signal.
     fn stop(&self) -> io::Result<()> {
         if let Some(wait) = self.stop_wait
             && self.terminate_all(wait)?

@@ -143,7 +143,8 @@ impl Neighbours {
         Self { dir: launch.store.dir.join("bridges"), networks }
     }
 
-    /// Gives the container a [`device`] on each bridge. Without them, tunnels carry all packets.
+    /// Connects the container to the bridge in each of `namespaces` with a veth [`device`]. If that fails, it warns,
+    /// and all packets go through tunnels.
     pub(super) fn join(launch: &Launch, container: Pid, namespaces: &[File]) -> Self {
         let mut neighbours = Self::of(launch);
         let Some(mac) = bridge_member_id(launch).map(mac) else { return neighbours };

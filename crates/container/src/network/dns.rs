@@ -181,7 +181,8 @@ impl Resolver {
         })
     }
 
-    /// The servers to ask, and the container's namespace if they have to be asked from there.
+    /// Returns the DNS servers to ask for `name`: the node for the cluster's domain, else the container's own servers,
+    /// else those of the machine. The container's own servers come with its namespace, from which they must be asked.
     fn servers_for(&self, name: &str) -> (Vec<SocketAddr>, Option<&NetworkNamespace>) {
         let with_ports =
             |servers: &[IpAddr]| servers.iter().map(|address| SocketAddr::new(*address, 53)).collect();

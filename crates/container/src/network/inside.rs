@@ -70,7 +70,7 @@ impl NetworkNamespace {
         Self { tasks: mpsc::channel().0, address: Ipv4Addr::LOCALHOST, range: AddressRange::default() }
     }
 
-    /// Blocks until the work is done.
+    /// Runs `work` on the thread that is in this network namespace, and blocks until it is done.
     pub(super) fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -90,7 +90,7 @@ impl NetworkNamespace {
         })
     }
 
-    /// A socket whose replies return to the relay.
+    /// Creates a socket in the container's namespace with [`MARK`], which routes its replies back to the relay.
     fn marked_socket(&self, kind: SocketType) -> io::Result<OwnedFd> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = self.run(move || Ok(socket_with(AddressFamily::INET, kind, flags, None)?))?;
@@ -102,7 +102,7 @@ impl NetworkNamespace {
         relay::seen_address(caller, self.address, self.range.gateway())
     }
 
-    /// A UDP socket with the address of a caller.
+    /// Creates a UDP socket in the container's namespace whose datagrams appear to come from `caller`.
     pub(super) fn udp_socket_of(&self, caller: SocketAddr) -> io::Result<OwnedFd> {
         let socket = self.marked_socket(SocketType::DGRAM)?;
         relay::impersonate(&socket, self.seen_address(caller.ip()), caller.port())?;

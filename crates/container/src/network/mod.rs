@@ -195,7 +195,7 @@ impl Network {
         Ok(())
     }
 
-    /// Passes on what the container has sent just before its end.
+    /// Waits a short time after the container has ended, so that the data that it sent last is still delivered.
     pub(crate) fn linger(&self) {
         if let Some(uploads) = &self.uploads {
             uploads.finish();
@@ -208,6 +208,7 @@ impl Network {
     }
 }
 
+/// Returns the peer id of a container: derived from its tunnel port, or random if it has none.
 fn id_of(membership: &Membership) -> io::Result<PeerId> {
     if let Some(tunnel_port) = &membership.tunnel_port {
         return Ok(PeerId::of(tunnel_port));

@@ -63,7 +63,8 @@ impl Names {
         self.own_address != self.range.common()
     }
 
-    /// Replaces the members by those of these networks.
+    /// Replaces the known names and instances by those in `files`, one file for each network. If the networks are
+    /// ranked, a name in one file hides the same name in later files.
     pub(super) fn load(&mut self, files: impl Iterator<Item = NetworkFile>) {
         self.tunnel_ports.clear();
         self.instances.clear();
@@ -98,7 +99,8 @@ impl Names {
         self.instances.get(&address)
     }
 
-    /// The instances that have this name. The names of LRPs hide those of single instances.
+    /// Returns the instances that a DNS name refers to. The name of an LRP takes precedence over the host name or alias
+    /// of a single instance.
     fn instances_named(&self, name: &str) -> Vec<&Instance> {
         if name.is_empty() {
             return Vec::new();
@@ -112,7 +114,8 @@ impl Names {
             }
         };
         let mut instances = Vec::from_iter(self.instances().filter(has_name));
-        // A host name must lead to its own instance, even if it is the name of the LRP.
+        // If the name is also the alias of a listed instance, it resolves only to that index, even if an LRP has the
+        // name too.
         let aliased = Vec::from_iter(instances.iter().copied().filter(|instance| instance.alias == name));
         if aliased.iter().any(|instance| instance.is_listed) {
             let hosts: BTreeSet<_> = aliased.iter().map(|instance| &instance.host).collect();
@@ -125,7 +128,8 @@ impl Names {
     pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
         let mut answers = self.listed_addresses(name);
         self.rotate(&mut answers);
-        // Replicas find each other this way, so no address may lead to another one of them.
+        // A name of this container resolves to its own address first. The lookup is not remembered, because replicas
+        // find each other this way, and an address must not be redirected to another replica.
         let is_own_name = self.own_names.iter().any(|own| own.eq_ignore_ascii_case(name));
         let lists_this_container = answers.iter().any(|(address, _)| *address == self.own_address);
         if is_own_name || lists_this_container {
@@ -148,7 +152,8 @@ impl Names {
         answers.into_iter().map(|(address, _)| address).collect()
     }
 
-    /// The address and the host name of one instance for each index. Empty if one address has to stand for all.
+    /// Returns the address and the host name of one instance for each index behind `name`. Returns nothing for an LRP
+    /// that has an unlisted instance or is reached through tunnel ports, because it gets one virtual address instead.
     fn listed_addresses(&self, name: &str) -> Vec<(Ipv4Addr, Option<String>)> {
         let mut instances = self.instances_named(name);
         let is_lrp_name = self.tunnel_ports.contains_key(name);
@@ -156,7 +161,7 @@ impl Names {
         if is_lrp_name && (has_unlisted || self.behind_tunnel_ports.contains(name)) {
             return Vec::new();
         }
-        // Of the copies of an index, this container comes first, and then one that serves.
+        // During an update an index has two instances. Prefer this container, and then one that is serving.
         instances.sort_by_key(|instance| {
             (&instance.host, instance.address != self.own_address, !instance.is_serving)
         });
@@ -217,8 +222,9 @@ impl Names {
         instances
     }
 
-    /// The instances that may take a call which `first` refuses: the other copy of its index, and all healthy ones if
-    /// the address is that of a name or `first` is new. Without a health check, it counts as healthy before it listens.
+    /// Returns the instances that may take a connection to `address` after `first` has refused it. The other instance
+    /// of the same index comes first. All serving instances of the name follow if the address is virtual, or if `first`
+    /// has not accepted a connection yet (`is_new`): without a health check, it counts as serving before it listens.
     pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance, is_new: bool) -> Vec<&Instance> {
         let Some(NameLookup { name, host }) = self.lookups.get(&address) else { return Vec::new() };
         let mut instances = self.instances_named(name);
@@ -231,8 +237,8 @@ impl Names {
         instances
     }
 
-    /// Whether a tunnel port of this name belongs to no instance with an address. The result stays true while the
-    /// name has no instance, because the relay waits for the next one.
+    /// Whether `name` must be reached through tunnel ports, because one of them belongs to no instance with an address.
+    /// While the name has no instances, it keeps that state, because the relay waits for the next instance.
     fn is_behind_tunnel_ports(&self, name: &String) -> bool {
         let named = self.instances().filter(|instance| instance.names.contains(name));
         let tokens: BTreeSet<_> = named.map(|instance| instance.tunnel_port.token).collect();
@@ -261,7 +267,8 @@ impl Names {
         self.instances.keys().chain(self.lookups.keys()).copied()
     }
 
-    /// The tunnel ports behind an address, each time with another one first. `None` if no name has the address.
+    /// Returns the tunnel ports of the name that resolved to `address`, rotated to spread the load. Returns `None` if
+    /// no lookup has returned that address.
     pub(super) fn listeners_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
         let name = &self.lookups.get(&address)?.name;
         let mut tunnel_ports = self.tunnel_ports.get(name).cloned().unwrap_or_default();

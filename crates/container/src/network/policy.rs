@@ -45,6 +45,7 @@ impl Policy {
         let mut state = State {
             file: egress.policy.clone().map(ReplacedFile::new),
             checked_at: Instant::now(),
+            // Only a step comes with its project. An LRP or a task is looked up in the policy file by its guid.
             guid: egress.project.is_none().then(|| launch.guid.clone()),
             unit: UnitPolicy { project, ..UnitPolicy::default() },
             filter,

@@ -35,7 +35,7 @@ enum PortTarget<'a> {
 /// Each host port of a container, with its target.
 fn host_ports(launch: &Launch) -> impl Iterator<Item = (SocketAddr, PortTarget<'_>)> {
     let tunnel_port = launch.network.as_ref().and_then(|network| network.tunnel_port).map(|tunnel_port| {
-        // Another machine may translate the address that callers use.
+        // Listen on all interfaces: behind NAT, the address that callers use is not an address of this machine.
         let address: IpAddr = match tunnel_port.address {
             address if address.is_loopback() => address,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

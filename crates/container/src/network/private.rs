@@ -94,7 +94,8 @@ impl PrivateNetwork {
     }
 }
 
-/// Serves the ports on the `localhost` of a guest, in the current runtime.
+/// Listens on the `localhost` ports of `forwards` in the namespace `inside`, and relays each connection to the other
+/// container through its tunnel port. The tasks run in the current runtime.
 pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connections: usize) -> io::Result<()> {
     let permits = Arc::new(Semaphore::new(connections));
     for &Forward { local, tunnel_port, port } in forwards {

@@ -59,6 +59,7 @@ impl ProxyServer {
         Some((handshake_start.into_stream(Arc::clone(&self.config)).await.ok()?, port))
     }
 
+    /// Returns the container port that the first label of a TLS server name selects: a port number, or `first`.
     fn port_named(&self, server_name: &str) -> Option<u16> {
         match server_name.split('.').next()? {
             "first" => self.ports.first().copied(),

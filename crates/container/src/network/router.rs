@@ -193,7 +193,7 @@ impl Router {
     }
 
     async fn read_device(self: Arc<Self>) {
-        // Under the lock, so that `is_idle` sees each packet.
+        // Read and send under one lock, so that `is_idle` cannot miss a packet that is between the two.
         let pass_on = |buffer: &mut [u8]| {
             let mut state = self.state();
             let length = self.device.read(buffer)?;
@@ -294,7 +294,7 @@ impl State {
         }
     }
 
-    /// Forgets the ended tunnels to a container.
+    /// Forgets the closed tunnels to a container, and marks it as down if none is left.
     fn remove_closed_tunnels(&mut self, id: PeerId) {
         let tunnels = self.tunnels.entry(id).or_default();
         tunnels.retain(|tunnel| !tunnel.is_closed());

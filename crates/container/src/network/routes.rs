@@ -68,7 +68,8 @@ struct Call {
 }
 
 impl Call {
-    /// The callee whose turn it is after a refusal.
+    /// Returns the container to try next, after the earlier ones have refused this call. Returns `None` if none has
+    /// refused it yet, or all have.
     fn substitute(&self) -> Option<PeerId> {
         if self.refusals == 0 {
             return None;
@@ -147,8 +148,9 @@ impl Routes {
         self.pending_calls.insert(flow, Call { packet: packet.to_vec(), callees, refusals: 0 });
     }
 
-    /// A packet that opens a flow must have its sender's own address. A reply has the address that was called, which may
-    /// be that of a name or of an earlier instance.
+    /// Whether the container `from` may send a packet with the source address of `flow`. A packet that opens a flow
+    /// must carry the sender's own address. A reply carries the address that was called, which may be a virtual address
+    /// or that of an earlier instance.
     pub(super) fn has_right_source(&self, flow: Flow, kind: PacketKind, from: PeerId) -> bool {
         let is_own = self.linked.get(&from) == Some(&flow.remote);
         let was_called = || self.users.get(&flow.remote).is_some_and(|users| users.contains(&from));
@@ -156,7 +158,8 @@ impl Routes {
         flow.remote.is_private() && (is_own || may_be_reply())
     }
 
-    /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
+    /// Records an incoming packet. If it refuses a pending call and another container is left to try, returns the
+    /// call's original packet, to be sent again.
     pub(super) fn note_received(&mut self, flow: Flow, kind: PacketKind, from: PeerId) -> Option<Vec<u8>> {
         let mut call = self.end_call(flow, kind, from)?;
         if kind != PacketKind::Refusal {
@@ -197,9 +200,10 @@ impl Routes {
             .chain(stopping)
     }
 
-    /// Binds a flow to a container.
+    /// Records that the packets of `flow` go to the container `id`.
     pub(super) fn bind(&mut self, flow: Flow, id: PeerId) {
         let [newer, older] = &mut self.flows;
+        // The table is bounded: when the newer generation is full, it replaces the older one.
         if newer.len() >= GENERATION_FLOWS {
             *older = mem::take(newer);
         }

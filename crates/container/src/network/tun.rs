@@ -57,7 +57,8 @@ impl Tun {
         poll(&mut [PollFd::new(self.0.get_ref(), PollFlags::IN)], Some(&Timespec::default())) == Ok(0)
     }
 
-    /// Calls `take` with a buffer whenever a packet waits. It has to [`Self::read`] that, and returns its length.
+    /// Calls `take` with a buffer whenever a packet is ready. `take` must [`Self::read`] the packet into the buffer,
+    /// and return its length. Yields to other tasks after each burst, and returns at the first error.
     pub(super) async fn read_all(&self, mut take: impl FnMut(&mut [u8]) -> io::Result<usize>) {
         let mut buffer = vec![0; MTU];
         let mut burst_bytes = 0;

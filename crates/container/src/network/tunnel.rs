@@ -45,6 +45,7 @@ struct State {
     is_closed: bool,
 }
 
+/// Opens a tunnel to another container, and sends it the id and the address of this one.
 pub(super) async fn open(
     tunnel_port: TunnelPort,
     (id, address): (PeerId, Ipv4Addr),
@@ -92,7 +93,8 @@ impl Tunnel {
 
     /// Carries the packets of both directions until the connection ends.
     pub(super) async fn carry(self: Arc<Self>, stream: Box<dyn Connection>, deliver: impl Fn(&[u8])) {
-        // Without it, other flows wait longer beside a bulk transfer.
+        // Keep the socket's backlog small, so that the fair queue decides the order, and a bulk transfer does not delay
+        // other flows.
         let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(UNSENT_BYTES);
         let (reader, writer) = split(stream);
         tokio::select! {

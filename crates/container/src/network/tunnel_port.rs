@@ -136,7 +136,7 @@ pub(super) async fn connect_through(tunnel_port: TunnelPort, port: u16) -> Optio
     Some(Box::new(stream))
 }
 
-/// For a tunnel port without a secret.
+/// Connects to a port of another container through a tunnel port that has no secret.
 pub(super) async fn connect_without_tls(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
     let connecting = async {
         let mut stream = connect(tunnel_port).await?;

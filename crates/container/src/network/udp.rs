@@ -69,7 +69,8 @@ fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Resu
     UdpSocket::from_std(socket)
 }
 
-/// Returns the length, the sender, and the address of the cell that it has called.
+/// Receives a datagram. Returns its length, its sender, and the control message with the local address that it was sent
+/// to.
 fn receive(
     socket: &UdpSocket,
     buffer: &mut [u8],

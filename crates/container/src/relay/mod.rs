@@ -79,7 +79,7 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Relays a caller to its server. Without one, the caller gets what it would get without a relay: a reset.
+/// Relays between `caller` and `server`. If there is no server, resets the caller's connection, as a closed port would.
 pub(crate) async fn pass_or_reset(mut caller: impl Connection, server: Option<impl Connection>) {
     match server {
         Some(mut server) => pass(&mut caller, &mut server).await,

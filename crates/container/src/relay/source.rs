@@ -33,8 +33,8 @@ pub(crate) fn impersonate(socket: &impl AsFd, seen: Ipv4Addr, port: u16) -> io::
 
 /// Connects to a server from the address `seen`.
 ///
-/// A port that the kernel has chosen stays in TIME_WAIT for a minute, which would allow only 470 short calls a second.
-/// The kernel lets a socket that names its port take such a connection over.
+/// It first tries source ports of its own choice, because a socket that names its port may take over a connection in
+/// TIME_WAIT. A port that the kernel chooses stays blocked for a minute, which allows only 470 short calls a second.
 ///
 /// # Errors
 /// The server refuses the connection, or `new_socket` fails.

@@ -102,6 +102,7 @@ impl<'a> ArchiveWriter<'a> {
         Self(CrcWriter::new(output))
     }
 
+    /// Ends the archive with the two zero blocks of tar, followed by a trailer with the checksum.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.write_all(&[0; 512])?;
         let end = [vec![0; 512], trailer(self.0.crc())].concat();
@@ -267,7 +268,7 @@ impl Packer<'_> {
         Ok(())
     }
 
-    /// The length of a record counts its own digits.
+    /// Appends a pax record of the form `LENGTH KEY=VALUE\n`, where `LENGTH` includes its own digits.
     fn add_pax_record(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         let rest = [&b" "[..], key.as_ref(), b"=", value.as_ref(), b"\n"].concat();
         let with_digits = |length: usize| rest.len() + length.to_string().len();

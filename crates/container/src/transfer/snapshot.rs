@@ -128,7 +128,8 @@ fn check_space(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// The main thread may wait for its reader at any time, while the volume's own writes fill the disk.
+/// Polls the free space, and exits the process when it runs low. This needs its own thread, because the main thread may
+/// be blocked on its reader while writes to the volume fill the disk.
 fn exit_when_disk_is_full(file: &File) {
     loop {
         thread::sleep(SPACE_POLL_INTERVAL);

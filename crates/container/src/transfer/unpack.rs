@@ -217,7 +217,7 @@ impl NewFile<'_> {
     }
 }
 
-/// Returns whether it is new.
+/// Creates a directory unless the name exists. Returns whether it was created.
 fn make_directory(parent: &File, name: &Path) -> io::Result<bool> {
     match mkdirat(parent, name, Mode::RWXU) {
         Err(Errno::EXIST) => Ok(false),

@@ -66,7 +66,7 @@ pub struct Merge<'a> {
 }
 
 impl Offer {
-    /// Locks the record of the volume until the result is dropped.
+    /// Begins a merge: hashes the offered files, and locks the record of the volume until the result is dropped.
     pub fn open(&self) -> io::Result<Merge<'_>> {
         let hashes = self.files.iter().map(|file| hash(file.content()?)).collect::<io::Result<Vec<_>>>()?;
         let files = BTreeSet::from_iter(
@@ -77,7 +77,8 @@ impl Offer {
         Ok(Merge { offer: self, lock, record, hashes, digest })
     }
 
-    /// Follows no symlink, because running containers may change the volume at any time.
+    /// Opens a path in the volume with `O_PATH`. It follows no symlink, because running containers may change the
+    /// volume at any time.
     fn locate(&self, path: &Path) -> rustix::io::Result<File> {
         let top = rustix::fs::open(&self.volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
@@ -98,7 +99,7 @@ impl Offer {
         self.covered.iter().any(|covered| path.starts_with(covered))
     }
 
-    /// The first of these files, by their paths in the container.
+    /// Converts paths in the volume to paths in the container, and returns at most [`LISTED_FILES_MAX`] of them.
     fn container_paths(&self, paths: &[impl AsRef<Path>]) -> Vec<String> {
         let below = paths.iter().filter_map(|path| path.as_ref().strip_prefix(&self.subpath).ok());
         below
@@ -197,13 +198,16 @@ impl Merge<'_> {
         self.save().map(|()| true)
     }
 
-    /// The key of the mount in the record, unless its service has brought the same files last time.
+    /// Returns the key under which the record stores this mount's digest. Returns `None` if the service offered the
+    /// same files last time, and for a one-off container.
     fn key_if_offer_changed(&self) -> Option<String> {
         let key = format!("{} {}", self.offer.service.as_ref()?, self.offer.path);
         let has_same_files = self.record.offers.get(&key) == Some(&self.digest);
         if has_same_files { None } else { Some(key) }
     }
 
+    /// If the user has agreed that these files overwrite the changes of programs, returns the directory for the backup.
+    /// The consent does not apply to a one-off container.
     fn consented_backup_dir(&self) -> Option<&PathBuf> {
         self.record
             .consents
@@ -217,7 +221,8 @@ impl Merge<'_> {
         Some(hash)
     }
 
-    /// Whether the volume has a file as it was copied.
+    /// Whether the file at `path` still has the content that was last copied into the volume. A file from an imported
+    /// foreign archive never counts as untouched.
     fn is_untouched(&self, path: &str) -> io::Result<bool> {
         let is_imported = self.record.imported.as_ref().is_some_and(|imported| imported.contains(path));
         if is_imported {
@@ -247,7 +252,8 @@ impl Merge<'_> {
         Ok(conflicts)
     }
 
-    /// The untouched copies of files that the offer no longer has.
+    /// Returns the files that were copied into the volume earlier, are unchanged since, and are missing from this
+    /// offer.
     fn surplus(&self) -> io::Result<Vec<String>> {
         let offered = BTreeSet::from_iter(self.offer.files.iter().map(|file| &file.path));
         let mut surplus = Vec::new();
@@ -362,6 +368,7 @@ impl Merge<'_> {
     }
 
     fn save(&mut self) -> io::Result<()> {
+        // Bound the size of the record: when it has too many entries, keep only those for the present files.
         if self.record.offers.len().max(self.record.consents.len()) > OFFERS_KEPT {
             self.record.offers.retain(|_, digest| *digest == self.digest);
             self.record.consents.retain(|digest, _| *digest == self.digest);

@@ -50,10 +50,13 @@ struct Record {
     removals: u64,
 }
 
-/// The record of imported data, from that in its archive and that of the data which it replaces. Both may be empty.
-/// The services keep their offers, so their next start changes nothing.
+/// Returns the record for a volume after an import. `archived_record` comes from the archive, and `replaced` is the
+/// volume's previous record; either may be empty. The previous offers are kept, so that the next start of a service
+/// does not copy its files again.
 pub fn record_after_import(archived_record: &[u8], replaced: &[u8]) -> Vec<u8> {
     let Record { files, offers, .. } = serde_json::from_slice(replaced).unwrap_or_default();
+    // An archive without a valid record is foreign, so all files that were copied earlier count as changed by a
+    // program.
     let foreign = |_| Record { imported: Some(files.keys().cloned().collect()), files, ..Record::default() };
     let mut record = serde_json::from_slice(archived_record).unwrap_or_else(foreign);
     record.offers.extend(offers);

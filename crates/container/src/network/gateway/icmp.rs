@@ -29,6 +29,7 @@ impl IcmpError {
         Self { kind: UNREACHABLE, code, detail: 0 }
     }
 
+    /// Builds the ICMP packet for this error. It quotes the start of `cause`, the packet that provoked the error.
     pub(super) fn packet(self, from: Ipv4Addr, to: Ipv4Addr, cause: &[u8]) -> Option<Vec<u8>> {
         let headers = PacketBuilder::ipv4(from.octets(), to.octets(), TTL);
         let headers = headers.icmpv4_raw(self.kind, self.code, self.detail.to_be_bytes());

@@ -35,7 +35,8 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl Uploads {
-    /// Waits for the servers to take what the container has sent before its end.
+    /// Blocks until the servers have received all that the container sent before it ended, or no write has made
+    /// progress for [`STALL_WAIT`].
     pub(in crate::network) fn finish(&self) {
         let mut writes = self.writes.load(Relaxed);
         let mut progress_at = Instant::now();
@@ -51,6 +52,7 @@ impl Uploads {
 
 impl<'a> Outgoing<'a> {
     pub(super) fn new(stream: TcpStream, uploads: &'a Uploads) -> Self {
+        // Until its shutdown, closing the socket sends a reset, so that an incomplete stream does not look complete.
         relay::reset(&stream);
         uploads.open.fetch_add(1, Relaxed);
         Self { stream, uploads: Some(uploads) }
@@ -103,7 +105,8 @@ impl AsyncWrite for Outgoing<'_> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The kernel delivers the rest, also after the launcher's end.
+        // Switch from a reset to a normal close. The kernel then delivers the remaining data, even after the launcher
+        // exits.
         SockRef::from(&self.stream).set_linger(None)?;
         let closed = ready!(Pin::new(&mut self.stream).poll_shutdown(context));
         self.end_upload();
