@@ -27,19 +27,25 @@ pub fn lrp(tree: &Tree) -> Result<DesiredLrpCreate, ParseError> {
     read_with_short_forms(tree, &[], ShortForms::expand_lrp)
 }
 
+/// Reads the manifest of a task. The base fields and the extras are separate types, so the tree is read once for each,
+/// skipping the fields of the other.
 pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
     let task = read_with_short_forms(tree, member_names::<Extras>(), ShortForms::expand_task)?;
-    let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
-    Ok(Extended::new(task, value::read(tree, &read)?))
+    let base_fields = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
+    let extras = value::read(tree, &base_fields)?;
+    Ok(Extended::new(task, extras))
 }
 
+/// Reads the manifest of an LRP with versions. Its fields belong to three types, so the tree is read once for each,
+/// skipping the fields of the others.
 pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, ParseError> {
     let own_fields = member_names::<OwnMembers>();
     let extra_fields = member_names::<Extras>();
     let lrp = read_with_short_forms(tree, &[own_fields, extra_fields].concat(), ShortForms::expand_lrp)?;
     let known = lrp_fields();
     let own = value::read(tree, &known)?;
-    Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, &known)?))
+    let extras = value::read(tree, &known)?;
+    Ok(Extended::new(LrpManifest { lrp, own }, extras))
 }
 
 /// Reads a manifest as `T`, and applies its short forms with `expand`. `others` are the fields that other types read.
@@ -75,12 +81,12 @@ fn read_with_short_forms<T: DeserializeOwned>(
     Ok(long_form)
 }
 
-/// The members that a message names, such as `update.order`, with their places. The cluster checks the rules
-/// of a manifest, but does not know the file.
+/// Returns the fields that an error message of the cluster mentions, such as `update.order`, with their positions in
+/// the file. The cluster validates the manifest, but does not know those positions.
 pub fn named(tree: &Tree, message: &str) -> Vec<(String, Position)> {
     let mut found = Vec::new();
     collect_named_fields(tree, "", message, &mut found);
-    // The cluster gets the long form, so in its messages these are ordinary words.
+    // The cluster never sees these short-form fields, so in its messages they are ordinary words.
     found.retain(|(path, _)| !matches!(path.as_str(), "name" | "run" | "user"));
     found
 }

@@ -50,8 +50,8 @@ pub(super) fn whole_number(tree: &Tree) -> Option<i128> {
     }
 }
 
-/// The JSON that means the same as a scalar in its field of an LRP. `True` is `"True"` in `env`, but `true` in
-/// `privileged`.
+/// Converts a scalar to JSON, according to the type of the LRP field at `path`. For example, `True` becomes the string
+/// `"True"` in `env`, but the boolean `true` in `privileged`.
 pub(crate) fn of_scalar(tree: &Tree, path: &Path<'_>) -> String {
     let is_canonical = |text: &str| text.parse::<Json>().is_ok_and(|json| json.to_string().eq(text));
     match tree.literal() {
@@ -83,7 +83,7 @@ fn wants_string(text: &str, mut path: &Path<'_>) -> bool {
     }
 }
 
-/// The start of a comment as in JavaScript, if the text is JSON up to there.
+/// Returns the position of the first `//` or `/*` comment, if the text is valid JSON up to that point.
 pub(super) fn first_comment(text: &str) -> Option<Position> {
     let error = serde_json::from_str::<IgnoredAny>(text).err()?;
     let line = text.lines().nth(error.line().checked_sub(1)?)?;

@@ -169,7 +169,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         match &self.tree.value {
             Value::List(items) => visitor.visit_seq(Items { parent: self, rest: items.iter().enumerate() }),
-            // The short forms read it.
+            // `env` as a mapping is a short form that `ShortForms` reads, so it counts as an empty list here.
             Value::Mapping(_) if self.path.is_env() => {
                 visitor.visit_seq(Items { parent: self, rest: [].iter().enumerate() })
             }

@@ -67,6 +67,7 @@ struct Kind<'a> {
     defaults: Option<Rule>,
 }
 
+/// Returns the three lists of args, each with the rules that an arg without a name or without a default violates.
 fn kinds(args: &Args) -> [Kind<'_>; 3] {
     [
         Kind { name: "required", list: &args.required, named: Rule::S1, defaults: None },

@@ -100,6 +100,8 @@ fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>)
 }
 
 impl OtherTypes {
+    /// Whether a job type called `name` may exist although it is not known. All `lrp/` types are built in, so no plugin
+    /// has such a name.
     pub(super) fn include(self, name: &str) -> bool {
         match self {
             Self::Any => true,
@@ -123,8 +125,8 @@ fn check_args(node: &Node, needed: &[Arc<str>], findings: &mut SequenceFindings<
     }
 }
 
-/// J3: the job returns args that its type sets, or that it got itself. An error if the request could not be
-/// created; a warning if the type may set the arg, but does not promise to.
+/// Checks that each arg in the node's `sets` is passed to the job, or is in `set`, the args that its type sets (J3).
+/// Any other arg is an error, or only a warning if the type may set further args (`sets_more`).
 fn check_sets(node: &Node, set: &[Arc<str>], sets_more: bool, findings: &mut SequenceFindings<'_>) {
     let Some(kind) = &node.kind else { return };
     let given: BTreeSet<&str> = passed_args(node).map(|(name, _)| name).collect();

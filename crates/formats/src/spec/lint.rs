@@ -59,8 +59,8 @@ pub fn lint_accepted<P: AsRef<str>, T: AsRef<str>>(
     run(files, &JobTypes::default(), SpecSource::Accepted)
 }
 
-/// As [`lint`], for one file in the steps format. The others are its data. The request types that its steps
-/// start are not checked.
+/// As [`lint`], for the single file `spec` in the steps format. The other `files` are its data files. The request types
+/// that its steps start are not checked.
 pub fn lint_ad_hoc<P: AsRef<str>, T: AsRef<str>>(
     spec: &str,
     files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,

@@ -91,9 +91,10 @@ impl ParsedSpecs {
     }
 }
 
-/// Whether an unparsed file may define a sequence: it has a line that begins with this key.
-fn may_define(lost: Option<&str>, name: &str) -> bool {
-    let Some(text) = lost else { return true };
+/// Whether a file that failed to parse may define the sequence `name`, because a line begins with that key. `text` is
+/// `None` for a file that could not be read, which may define anything.
+fn may_define(text: Option<&str>, name: &str) -> bool {
+    let Some(text) = text else { return true };
     let begins_with_key = |line: &str| {
         let after_name = line.trim_start().trim_start_matches(['"', '\'']).strip_prefix(name);
         after_name.is_some_and(|rest| rest.trim_start_matches(['"', '\'']).trim_start().starts_with(':'))

@@ -25,7 +25,8 @@ pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut
     }
 }
 
-/// A node that retries a sequence, in these sequences or in those they call.
+/// Searches the sequences in `pending`, and all that they call, for a node that calls a sequence with `retry`. Returns
+/// the first such node with the sequence that contains it.
 fn find_retried_call<'a>(
     mut pending: Vec<&'a Sequence>,
     checked: &'a GraphResults,

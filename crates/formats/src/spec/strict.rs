@@ -133,7 +133,7 @@ impl SpecReader {
         Some(text)
     }
 
-    /// A list of strings. One string counts as a list of it.
+    /// Reads a list of strings without expressions. A single string counts as a list with one element.
     pub(super) fn texts(&mut self, tree: &Tree, field: &str) -> Vec<Text> {
         let list = match &tree.value {
             Value::List(list) => list.iter().collect(),
@@ -169,7 +169,7 @@ impl SpecReader {
         None
     }
 
-    /// One of some words, as its value.
+    /// Reads one of the words in `choices`, and returns the value that is paired with it.
     pub(super) fn choice<T: Copy>(&mut self, tree: &Tree, field: &str, choices: &[(&str, T)]) -> Option<T> {
         let chosen = choices.iter().find(|(word, _)| tree.literal() == Some(word)).map(|(_, value)| *value);
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
@@ -228,7 +228,8 @@ impl SpecReader {
         Some(template)
     }
 
-    /// Reports `{{ args.x }}`, and `{{ x }}` for an arg. Other double braces are text: Docker and Helm use them too.
+    /// Reports an expression that lacks its `$`: `{{ args.x }}`, or `{{ x }}` if `x` is an arg. Other double braces are
+    /// plain text, because Docker and Helm use them too.
     pub(super) fn check_braces(&mut self, text: &str, at: Position, mut is_arg: impl FnMut(&str) -> bool) {
         let roots =
             ["args.", "steps.", "inputs.", "tasks.", "workflow.", "params.", "item}", "item ", "item."];

@@ -13,7 +13,7 @@ use crate::yaml::Text;
 
 const TIMEOUT: &str = "a duration above zero, such as 30s, 5m or 1h30m";
 
-/// Only requests have a timeout.
+/// Checks the `timeout` of a sequence, which is allowed only with `request: true` (C1, C2).
 pub(super) fn check_sequence(body: &Sequence, findings: &mut SequenceFindings<'_>) {
     let Some(timeout) = non_empty(body.timeout.as_ref()) else { return };
     if body.request != Some(true) {

@@ -99,12 +99,13 @@ fn last_field_path(read: &[u8]) -> String {
 /// The rest of a string, up to its closing quote or the end of the text.
 fn until_quote(text: &[u8]) -> &[u8] {
     let mut is_escaped = false;
-    let end = text.iter().position(|byte| {
-        let is_end = *byte == b'"' && !is_escaped;
+    for (index, byte) in text.iter().enumerate() {
+        if *byte == b'"' && !is_escaped {
+            return &text[..index];
+        }
         is_escaped = *byte == b'\\' && !is_escaped;
-        is_end
-    });
-    &text[..end.unwrap_or(text.len())]
+    }
+    text
 }
 
 fn reworded(reason: &str) -> String {

@@ -10,7 +10,7 @@ pub enum Format {
     Toml,
 }
 
-/// Names the value that was found, and what belongs there. `None` for an error about something else.
+/// Rewords serde's message about a wrong type, value or variant for users. Returns `None` for any other message.
 pub fn reworded(message: &str, format: Format) -> Option<String> {
     let (problem, expected) = message.rsplit_once(", expected ")?;
     if let Some(found) = problem.strip_prefix("unknown variant ") {

@@ -73,7 +73,8 @@ fn after_marker(line: &str) -> Option<&str> {
     stands_alone.then_some(rest)
 }
 
-/// If an invisible character stands before an error, it is the likely cause, and is reported instead.
+/// Returns an error about a character that only looks like a space, if one precedes `error`, because it is the likely
+/// cause. Otherwise returns `error`.
 pub(super) fn explain(document: &str, error: ParseError) -> ParseError {
     let last_line = error.at.map_or(u64::MAX, |at| at.line);
     let indent =
@@ -169,7 +170,7 @@ struct Indent {
 }
 
 impl Indent {
-    /// Whether it belongs to a text at these bytes that spans several lines.
+    /// Whether this character is part of the multi-line scalar at the byte range `text`, and so is not indentation.
     fn is_within(&self, style: ScalarStyle, text: &std::ops::Range<usize>) -> bool {
         let is_text = match style {
             ScalarStyle::Literal | ScalarStyle::Folded => text.start <= self.offset,

@@ -92,7 +92,8 @@ pub fn read(text: &str) -> Result<Document, ParseError> {
     Ok(document)
 }
 
-/// As [`read`], but only records the mistakes that stored specs may have.
+/// As [`read`], but accepts the mistakes that stored specs may have: duplicate keys, a second document, and false
+/// spaces in the indentation. They are recorded in the returned document.
 pub(crate) fn read_leniently(text: &str) -> Result<Document, ParseError> {
     let (text, second) = match layout::only_document(text) {
         Ok(only) => (only, None),
@@ -109,7 +110,7 @@ impl Tree {
         Self { value, at, written: Box::default(), style: Style::default() }
     }
 
-    /// Gives it, and all inside it, the position [`OUTSIDE`].
+    /// Sets the position of this tree, and of all keys and values in it, to [`OUTSIDE`].
     pub(crate) fn mark_as_outside(&mut self) {
         self.at = OUTSIDE;
         match &mut self.value {

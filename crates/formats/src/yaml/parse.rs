@@ -197,12 +197,14 @@ impl TreeBuilder<'_> {
     }
 }
 
-/// Appends the entries that the value of a `<<` offers. Within one mapping, the last value of a key counts.
+/// Appends the entries of `value`, the mapping or list of mappings after a `<<` key, to `merged`. If one mapping
+/// repeats a key, its last value wins.
 fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), ParseError> {
     match value.value {
         Value::Null => {}
         Value::List(items) => items.into_iter().try_for_each(|item| merge(item, merged))?,
         Value::Mapping(entries) => {
+            // Walk backwards to keep the last value of each key, and then restore the order.
             let start = merged.len();
             let mut seen = BTreeSet::new();
             merged.extend(entries.into_iter().rev().filter(|(key, _)| seen.insert(key.value.clone())));

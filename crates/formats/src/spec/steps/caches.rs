@@ -80,6 +80,7 @@ impl StepsReader<'_> {
     }
 }
 
+/// Guesses whether a cache directory is a Python virtual environment, from its name or because the script activates it.
 fn is_python_environment(path: &Path, action: &Action) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_activated = |script: &str| script.contains(&format!("{name}/bin/activate"));

@@ -8,8 +8,8 @@ use crate::{
     yaml::{self, Tree, Value},
 };
 
-/// The files and directories that a spec needs, as paths from the same directory as its own `path`. Empty
-/// for other files.
+/// Returns the files and directories that the spec at `path` needs, relative to the same directory as `path` itself.
+/// Returns nothing if `text` is not a spec with steps.
 pub fn data_paths(path: &str, text: &str) -> Vec<String> {
     if !text.contains("steps") {
         return Vec::new();

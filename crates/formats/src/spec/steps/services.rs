@@ -156,7 +156,8 @@ impl SpecReader {
         }
     }
 
-    /// Reads `PORT` or `LOCAL:PORT`. Returns the port on the step's `localhost`, if any, and that of the service.
+    /// Reads `PORT` or `LOCAL:PORT`. Returns the port on the step's `localhost`, if any, and the port of the service.
+    /// `taken` collects the local ports, so that a duplicate is reported.
     fn service_port(&mut self, tree: &Tree, taken: &mut BTreeSet<u16>) -> Option<(Option<u16>, u16)> {
         let Some((local, port)) = tree.literal().and_then(|text| text.split_once(':')) else {
             return Some((None, self.port(tree, "ports")?));

@@ -152,17 +152,18 @@ impl StepsReader<'_> {
     /// Reads `needs`, and returns the positions of those steps in `before`.
     fn needs(&mut self, tree: &Tree, before: &[Step]) -> BTreeSet<u32> {
         let names = self.reader.texts(tree, "needs");
-        let position = |name: Text| {
-            let found = (0..).zip(before).find(|(_, step)| *step.name == name.value);
-            if found.is_none() {
+        let mut positions = BTreeSet::new();
+        for name in names {
+            if let Some((position, _)) = (0..).zip(before).find(|(_, step)| *step.name == name.value) {
+                positions.insert(position);
+            } else {
                 let near = did_you_mean(&name.value, before.iter().map(|step| &*step.name));
                 let help = if near.is_empty() { "; move that step up, or name its group" } else { &near };
                 let message = format!("no step '{}' comes before this one in its group{help}", name.value);
                 self.reader.fail(Rule::P4, name.at, message);
             }
-            found.map(|(at, _)| at)
-        };
-        names.into_iter().filter_map(position).collect()
+        }
+        positions
     }
 
     /// Reads one step with its action and options, and checks that they fit together. Also returns what later steps can
@@ -456,6 +457,7 @@ impl StepsReader<'_> {
         self.reader.data(tree, field, Some(&mut check))
     }
 
+    /// Reads `each`, which must be a list or a single expression.
     fn items(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {
         let failures_before = self.reader.failures;
         let items = self.data(tree, "each", visible);

@@ -197,7 +197,8 @@ impl NamesInScope {
     }
 }
 
-/// The problem with the name of a step that is not among those that have ended.
+/// Returns the error message for a reference to a step that is not known to have ended at this point. `names` has the
+/// names of all steps so far.
 pub(super) fn unavailable_step_error(step: &str, names: &BTreeSet<Arc<str>>) -> String {
     if names.contains(step) {
         return format!("step '{step}' may not have ended here; add it to 'needs'");
