@@ -25,6 +25,7 @@ pub(crate) struct Tail {
 impl Sink for Tail {
     fn push(&mut self, read: &[u8]) {
         self.kept.extend_from_slice(read);
+        // Trimming moves all kept bytes, so it waits until the buffer has twice the limit.
         if self.kept.len() > 2 * STREAM_BYTES_MAX {
             self.trim_to_limit();
         }

@@ -192,7 +192,7 @@ impl Child {
         }
     }
 
-    /// The output after a place, in the order in which it was read.
+    /// Returns the output of both streams after the offsets in `after`, in the order in which it was read.
     pub(crate) fn output(&self, after: OutputPlace) -> Vec<OutputPiece> {
         let mut pieces = self.stdout.sink().after(after.stdout, Stream::Stdout);
         pieces.extend(self.stderr.sink().after(after.stderr, Stream::Stderr));
@@ -200,15 +200,16 @@ impl Child {
         pieces
     }
 
-    /// Whether both streams go to a log. They do once one has outgrown its tail, or once standard error has come before
-    /// standard output: the archive shows standard output first, and would lose that order.
+    /// Whether the output is written to a log file. That begins when a stream outgrows its in-memory tail, or when
+    /// standard error precedes some standard output. The archive shows standard output first, and would lose that
+    /// order.
     pub(crate) fn has_log(&self) -> bool {
         let stdout = self.stdout.sink();
         let stderr = self.stderr.sink();
         stdout.has_log() || stderr.has_log() || stderr.begins_before_end_of(stdout)
     }
 
-    /// Queues the new output for the log, if it has one.
+    /// Queues the new output for the log, if the process has a log or its output is forwarded.
     pub(crate) fn write_log(&mut self, key: ProcessKey, spool: &Spool) {
         if self.has_log() || spool.forwards_output_of(key) {
             let mut pieces = self.stdout.sink_mut().take_unlogged(Stream::Stdout);
@@ -217,8 +218,8 @@ impl Child {
         }
     }
 
-    /// Whether a pipe must stay unread for now. The rest of an ended process is read at once, so that a slow disk
-    /// does not delay its report.
+    /// Whether `pipe` must stay unread until the log spool has room again. The output of an ended process is always
+    /// read, so that a slow disk does not delay the report of its end.
     pub(crate) fn is_backpressured(&self, spool: &Spool, pipe: Pipe) -> bool {
         spool.is_full()
             && matches!(pipe, Pipe::Stdout | Pipe::Stderr)
@@ -266,8 +267,10 @@ impl Child {
     /// Kills the process and everything that it started.
     pub(crate) fn kill(&mut self, reason: KillReason) {
         if self.exit.is_none() {
+            // Of several reasons, the one that `KillReason` declares last is reported.
             self.kill_reason = self.kill_reason.max(Some(reason));
             self.kill_at = None;
+            // If the keeper has not reacted by then, it is killed too.
             self.kill_keeper_at.get_or_insert(BootTime::now().after(KEEPER_KILL_TIMEOUT));
             self.signal_keeper(KeeperOrder::EndAll);
         }
@@ -303,15 +306,16 @@ impl Child {
         self.keeper_end == Some(KeeperEnd::Killed)
     }
 
-    /// Its keeper, if that can serve another job. An order may still be on its way to any other one.
+    /// Takes the keeper if it can serve another job. A keeper that was ordered to stop or kill cannot, because that
+    /// signal may still be on its way. Nor can one that runs an earlier binary.
     pub(crate) fn take_idle_keeper(&mut self) -> Option<Keeper> {
         let is_reusable =
             self.keeper_end == Some(KeeperEnd::Done) && self.kill_reason.is_none() && !self.is_restored;
         if is_reusable { self.keeper.take() } else { None }
     }
 
-    /// Whether its end can be reported: nothing below its keeper is alive and its output is read, or that
-    /// takes too long. `has_orphans`: whether a process is left that was below any killed keeper.
+    /// Whether the end of the process can be reported: all its descendants are gone and its output is read, or the wait
+    /// for that has timed out. `has_orphans` says whether any process of a killed keeper is still alive.
     pub(crate) fn is_ready_to_report(&self, now: BootTime, has_orphans: bool) -> bool {
         let are_descendants_gone = match self.keeper_end {
             None => false,

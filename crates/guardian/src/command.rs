@@ -161,7 +161,8 @@ fn prepare_process() -> io::Result<()> {
     Ok(())
 }
 
-/// Takes the limits for processes, and then raises those of this process.
+/// Records the defaults for child processes, including the present limit of open files. Then raises that limit for the
+/// guardian itself.
 fn defaults_of(data: &Path) -> io::Result<ProcessDefaults> {
     let defaults = ProcessDefaults::of(data)?;
     // The guardian needs five descriptors for each process.

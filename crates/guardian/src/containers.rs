@@ -22,7 +22,7 @@ pub(crate) struct DroppedRights {
 }
 
 impl DroppedRights {
-    /// Reads the environment of the guardian.
+    /// Reads the rights that host processes must lose from the guardian's variable `CONTAINERS_ONLY`.
     pub(crate) fn of_guardian() -> Self {
         let words = env::var("CONTAINERS_ONLY").unwrap_or_default();
         let has = |right| words.split_whitespace().any(|word| word == right);

@@ -26,8 +26,8 @@ const PASSED_ON: [(&str, Option<&str>); 4] = [
     ("TZ", None),
 ];
 
-/// Marks the processes of one data directory: its device, inode and path. The path alone could be the same in
-/// two containers, and one directory can have several paths.
+/// Returns the value that marks the processes of a data directory in their environment: `DEVICE:INODE:PATH`, with the
+/// canonical path. The path alone could be the same in two containers.
 ///
 /// # Errors
 /// The directory cannot be read.

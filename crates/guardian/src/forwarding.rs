@@ -98,6 +98,8 @@ impl ForwardingDirectory {
         ignore_missing(fs::remove_file(self.active().join(output.file_name())))
     }
 
+    /// Returns the outputs that are marked as having unsent lines.
+    ///
     /// # Errors
     /// The directory cannot be read.
     pub fn marked(&self) -> io::Result<Vec<ActiveOutput>> {
@@ -166,7 +168,8 @@ impl ActiveOutput {
 }
 
 impl SentPosition {
-    /// `None` if nothing of the output in this directory was sent, or the file is damaged.
+    /// Reads how far the output in the directory `output` has been sent. Returns `None` if nothing was sent yet, or the
+    /// position file is damaged.
     pub fn read(output: &Path) -> Option<Self> {
         let text = fs::read_to_string(output.join(POSITION_FILE)).ok()?;
         let mut numbers = text.split_whitespace().map(|number| number.parse().ok());
@@ -188,7 +191,8 @@ impl SentPosition {
     }
 }
 
-/// Both the guardian and the node remove files, so a missing one counts as empty.
+/// Turns `NotFound` into the default value. A file may vanish at any time, because both the guardian and the node
+/// remove files.
 pub(crate) fn ignore_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),

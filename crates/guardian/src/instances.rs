@@ -65,7 +65,8 @@ impl Instances {
         })
     }
 
-    /// The instances for another binary. Waits until all output so far is in the files.
+    /// Saves the instances for the binary that takes over in a live upgrade. Waits until all output so far is in the
+    /// files.
     ///
     /// # Errors
     /// The disk is too slow.
@@ -256,7 +257,8 @@ impl Instances {
         self.all.values().filter_map(Instance::kill_at).chain(self.pause.as_ref().map(Pause::due_at)).min()
     }
 
-    /// Kills the rest of each stopped instance whose own processes have ended or have had their time.
+    /// Kills the remaining processes of each stopping instance whose own processes have ended, or whose grace period is
+    /// over.
     pub(crate) fn tick(&mut self, now: BootTime) {
         for instance in self.all.values_mut() {
             instance.tick(now);
@@ -291,14 +293,15 @@ impl Instances {
         self.pause.take().is_some_and(|pause| pause.stayed_frozen())
     }
 
-    /// Ends the pause at its deadline. Returns the response to the order that has begun it, when that is due.
+    /// Returns the response to the node's freeze request once the instances are frozen, or the freeze has timed out.
+    /// Ends the pause at its deadline.
     pub(crate) fn poll_pause(&mut self, now: BootTime) -> Option<ToNode> {
         let response = self.pause.as_mut()?.poll(now);
         self.pause.take_if(|pause| pause.is_over(now));
         response
     }
 
-    /// Forgets the questions of a node that is gone.
+    /// Drops the pending requests of a node that is gone, so that they get no response.
     pub(crate) fn cancel_pending_responses(&mut self) {
         if let Some(pause) = &mut self.pause {
             pause.cancel_pending_response();
@@ -315,7 +318,8 @@ impl Instances {
         self.all.get_mut(&id).is_some_and(|instance| instance.read(slot, buffer))
     }
 
-    /// Reports of the events since the last call.
+    /// Reaps the processes of all instances. Returns a message for the node about each process that was executed or has
+    /// ended since the last call.
     ///
     /// # Errors
     /// An exit status cannot be read.

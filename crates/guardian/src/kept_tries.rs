@@ -59,7 +59,8 @@ impl<R: Clone> KeptTries<R> {
         }
     }
 
-    /// Keeps a process that starts now, if it has a grace period.
+    /// Registers a starting process as one that survives a restart of the node. That requires a grace period, and a
+    /// guardian that is a service, which alone has an id.
     pub fn enter(&mut self, spec: &StartSpec) {
         if self.id.is_some() && !spec.grace.is_zero() {
             let origin = spec.origin();
@@ -90,8 +91,9 @@ impl<R: Clone> KeptTries<R> {
         self.tries.values().any(|kept| kept.custody != Custody::Attached)
     }
 
-    /// Fixes all deadlines when an incarnation ends. Its lease counts only until now, because the cluster counts the
-    /// grace period from the admission of the next one.
+    /// Detaches all tries from an incarnation that has ended. Each attached try gets a deadline one grace period after
+    /// the end of the lease. The lease counts only until `now`, because the cluster counts the grace period from the
+    /// admission of the next incarnation.
     pub fn detach(&mut self, lease: &Lease, now: BootTime) {
         let end = lease.ends_at().map_or(now, |end| end.min(now));
         for kept in self.tries.values_mut() {
@@ -120,14 +122,16 @@ impl<R: Clone> KeptTries<R> {
         ends
     }
 
-    /// Notes the end of any process of a job. Returns it unless its report has to wait for the adoption.
+    /// Records the end of a job's process, and returns the report to send to the node. Returns `None` for a detached
+    /// try, whose report waits until a node adopts it.
     pub fn note_end(&mut self, key: &ProcessKey, end: R) -> Option<R> {
         let Some(kept) = self.tries.get_mut(key) else { return Some(end) };
         kept.end = Some(end);
         if kept.custody == Custody::Detached { None } else { kept.end.clone() }
     }
 
-    /// Drops an ended try. Returns whether it was rejected. Then its key is free: a restored cluster may use it again.
+    /// Forgets a try if it has ended. Returns true if the node had rejected it. Its key must then be freed, because a
+    /// restored cluster may use it again.
     pub fn forget(&mut self, key: &ProcessKey) -> bool {
         let has_ended = self.tries.get(key).is_some_and(|kept| kept.end.is_some());
         if !has_ended {

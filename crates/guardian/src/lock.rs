@@ -54,6 +54,8 @@ impl Lock {
         self.held
     }
 
+    /// Releases the lock if it is held.
+    ///
     /// # Errors
     /// The operating system refuses, which it never does.
     pub(crate) fn release(&mut self) -> io::Result<()> {

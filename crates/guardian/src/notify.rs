@@ -28,7 +28,8 @@ impl Supervisor {
         name.map_or(Ok(Self(None)), |name| Self::at(&name))
     }
 
-    /// `@` begins a name that is not in the file system.
+    /// Returns the supervisor that listens on the socket `name`. A leading `@` means an abstract socket name instead of
+    /// a path.
     pub fn at(name: &OsStr) -> io::Result<Self> {
         let address = match name.as_bytes() {
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -38,7 +38,8 @@ impl Pause {
         if is_begun { Ok(pause) } else { Err(FreezeFailure::Unsupported) }
     }
 
-    /// Freezes the new group of an instance, before its first process joins that.
+    /// Freezes the new cgroup of a paused instance, before its first process joins it. If it has no cgroup or the
+    /// freeze fails, the pause counts as failed.
     pub(crate) fn add(&mut self, instance: InstanceId, group: Option<&Cgroup>) {
         if self.instances.contains(&instance) {
             let is_frozen = group.is_some_and(|group| group.set_frozen(true).is_ok());

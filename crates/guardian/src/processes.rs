@@ -145,8 +145,8 @@ pub(crate) fn has_ended(pid: Pid) -> bool {
     !matches!(waitid(Id::Pid(pid), flags), Ok(WaitStatus::StillAlive))
 }
 
-/// Takes the status of a child that has ended. nix would lose the status if a real-time signal ended the
-/// child.
+/// Reaps a child that has ended, and returns its status. It uses rustix, because nix loses the status of a child that a
+/// real-time signal has ended.
 ///
 /// # Errors
 /// The child runs, or was reaped before.

@@ -180,6 +180,7 @@ impl Drop for Recorder {
         let mut waiting = self.queue.waiting();
         waiting.closed = true;
         self.queue.changed.notify_all();
+        // Give the thread a limited time to write the rest, and join it only if it has finished.
         let unfinished = |waiting: &mut RecorderQueue| !waiting.finished;
         let waited = self.queue.changed.wait_timeout_while(waiting, LAST_WAIT, unfinished);
         let (waiting, _) = waited.expect("no holder panics");
@@ -201,6 +202,8 @@ impl Feed {
 }
 
 impl Sink for Feed {
+    /// Queues output for the recorder's thread. If the queue is full, the bytes are dropped, and the next item carries
+    /// their count.
     fn push(&mut self, read: &[u8]) {
         let item = Item::Bytes { stream: self.stream, lost_before: self.lost, bytes: read.to_vec() };
         if self.queue.try_push(read.len(), item) {

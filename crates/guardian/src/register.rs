@@ -110,7 +110,8 @@ impl<P> Register<P> {
         self.entries.remove(key);
     }
 
-    /// Frees all other keys than these, for the next incarnation.
+    /// Forgets all keys for which `is_kept` is false, and all tombstones, so that the next incarnation can use those
+    /// keys again.
     pub fn keep_only(&mut self, is_kept: impl Fn(&ProcessKey) -> bool) {
         self.entries.retain(|key, _| is_kept(key));
         self.tombstones.clear();

@@ -22,8 +22,8 @@ pub(crate) fn connect(data: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(path)
 }
 
-/// Replaces the socket of a service that has ended, so the caller must hold the lock. Only the user of this
-/// process can connect.
+/// Listens on the guardian's socket, to which only the user of this process can connect. It replaces the socket of an
+/// earlier service, so the caller must hold the lock.
 pub(crate) fn listen(data: &Path) -> io::Result<UnixListener> {
     remove(data)?;
     let (path, _directory) = address(data)?;
@@ -43,8 +43,8 @@ pub(crate) fn remove(data: &Path) -> io::Result<()> {
     }
 }
 
-/// A path of the socket that the kernel accepts: the longest has 107 bytes. If the usual path is longer, the
-/// other one is valid as long as the returned directory is open.
+/// Returns a path to the socket that fits the kernel's limit of 107 bytes. If the usual path is too long, it returns a
+/// path through the descriptor of the data directory, which is valid while the returned file is open.
 fn address(data: &Path) -> io::Result<(PathBuf, Option<File>)> {
     let path = data.join(SOCKET_FILE);
     if SocketAddr::from_pathname(&path).is_ok() {

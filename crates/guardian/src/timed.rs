@@ -109,13 +109,13 @@ impl TimedTail {
         self.unlogged.get_or_insert_with(|| {
             let whole = self.tail.bytes();
             let mut start = 0;
-            let with_bytes = |read: &Read| {
+            let mut unlogged = Vec::new();
+            for read in &self.reads {
                 let end = usize::try_from(read.end).expect("the tail fits memory");
-                let bytes = whole[start..end].to_vec();
+                unlogged.push((*read, whole[start..end].to_vec()));
                 start = end;
-                (*read, bytes)
-            };
-            self.reads.iter().map(with_bytes).collect()
+            }
+            unlogged
         })
     }
 

@@ -158,7 +158,8 @@ fn create(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Lets only this user into the data directory. Its owner matters too: a manifest may name that user.
+/// Closes the data directory to all users but the guardian's. It also takes ownership, because a manifest could run a
+/// process as the previous owner.
 fn make_private(data: &Path) -> io::Result<()> {
     if PUBLIC.iter().any(|public| data == Path::new(public)) {
         return Err(io::Error::other("the node needs a data directory of its own"));

@@ -68,7 +68,8 @@ impl InstanceClient {
         }
     }
 
-    /// The time since the first call for this step, by any incarnation of the node.
+    /// Returns the time since this method was first called for `step` of `instance`, even by an earlier incarnation of
+    /// the node.
     ///
     /// # Errors
     /// The guardian is gone.

@@ -124,8 +124,8 @@ impl Client {
         }
     }
 
-    /// Removes the directory of a try or an instance, which may be missing. Blocks. If its files belong to
-    /// another user, this frees its name, and the guardian removes them in the background.
+    /// Removes the directory of a try or an instance, if it exists. This blocks. If the files belong to another user,
+    /// it only renames the directory, and the guardian removes it in the background.
     ///
     /// # Errors
     /// A file cannot be removed.
@@ -156,8 +156,8 @@ impl Client {
         }
     }
 
-    /// Begins an incarnation. When this returns, nothing of an earlier one is alive. `keeps` spares the
-    /// instances of earlier incarnations ([`InstanceClient::kept`]), with all processes that have a step.
+    /// Begins an incarnation of the node, and returns when no process of an earlier one is alive. With `keeps`, earlier
+    /// instances ([`InstanceClient::kept`]) survive, with those of their processes that belong to a step.
     ///
     /// # Errors
     /// The guardian is gone.
@@ -227,7 +227,8 @@ impl Client {
         }
     }
 
-    /// See [`ToGuardian::AwaitSuccessor`]. Returns when the guardian listens.
+    /// Tells the guardian to keep the instances while the node executes its binary again; see
+    /// [`ToGuardian::AwaitSuccessor`]. Returns when the guardian listens for the next incarnation.
     ///
     /// # Errors
     /// The guardian is gone.

@@ -46,7 +46,8 @@ pub enum ServiceError {
 }
 
 impl Guardian {
-    /// Whether it is not a service, but the guardian that an earlier incarnation in this process has started.
+    /// Whether an earlier incarnation of the node in this process started the guardian. It then has no child handle
+    /// here, like a service, but its environment names a node.
     pub fn is_inherited(&self) -> bool {
         let is_of_node = |pid| processes::variable(Pid::from_raw(pid), environment::GUARDIAN_OF).is_some();
         self.process.is_none()

@@ -51,12 +51,14 @@ impl Reports {
 
     /// Waits for the next report; `None` if the guardian has closed its socket.
     ///
-    /// The next call delivers the responses that came after a report. So the caller has handled a report before
-    /// others get a later response.
+    /// It also delivers the guardian's responses to the tasks that wait for them. A response that follows a report is
+    /// delivered only by the next call, so the caller has handled the report by then.
     ///
     /// # Errors
     /// Nothing more can be read.
     pub async fn next(&mut self) -> Result<Option<JobReport>, ReportsError> {
+        // If the previous call returned `JobReport::Begun`, the caller has handled it by now, so `Client::begin` may
+        // return.
         if let Some(id) = self.begun.take() {
             self.answer(id, GuardianReply::Begun);
         }
@@ -73,7 +75,7 @@ impl Reports {
         }
     }
 
-    /// Fails all questions, and those to come, with [`super::GuardianGone`].
+    /// Fails all pending and future requests to the guardian with [`super::GuardianGone`].
     pub fn close(self) {
         let mut waiting = self.client.waiting();
         waiting.gone = true;

@@ -62,7 +62,8 @@ impl EventLoop {
         Ok(event_loop)
     }
 
-    /// Makes the guardian of one node a service, until that node has connected again.
+    /// Makes a guardian that its node has started listen like a service, so that the instances survive until the next
+    /// incarnation of that node connects.
     pub(super) fn await_successor(&mut self) {
         match Service::listen(&self.defaults.data, SUCCESSOR_WAIT) {
             Ok(service) => {
@@ -106,8 +107,8 @@ impl EventLoop {
         }
     }
 
-    /// Continues with the binary of a node. If that binary cannot read the state of this one, all instances
-    /// end, and the service starts again with the new binary. The node then connects again.
+    /// Replaces the guardian's binary by `program`, the binary of a newer node. If that cannot read the guardian's
+    /// state, all instances end, and the service restarts with the new binary. The node then connects again.
     fn upgrade(&mut self, node: &UnixStream, program: File) {
         let Some(service) = &self.service else { return };
         match self.try_upgrade(service, node, &program) {

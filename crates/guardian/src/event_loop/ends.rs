@@ -64,6 +64,7 @@ impl EventLoop {
         Ok(())
     }
 
+    /// Sends the end of a job's process to the node, unless it is a kept try that the node has yet to adopt.
     pub(super) fn report_end(&mut self, key: ProcessKey, report: EndReport) {
         if let Some(report) = self.kept.note_end(&key, report) {
             self.send(&ToNode::Ended { key, report });
@@ -79,7 +80,8 @@ impl EventLoop {
         Ok(())
     }
 
-    /// The children for which the guardian has no use. They were below a killed keeper, or have left the pool.
+    /// Returns the child processes that are not keepers in use: descendants of a killed keeper, and keepers that were
+    /// dropped from the pool.
     fn orphans(&self) -> io::Result<Vec<Pid>> {
         let mut keepers = self.instances.keepers();
         keepers

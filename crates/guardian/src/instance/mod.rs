@@ -118,7 +118,7 @@ impl Instance {
         self.note = note;
     }
 
-    /// For the next incarnation of the node; `None` if the instance is being ended.
+    /// Describes the instance for the next incarnation of the node. Returns `None` if the instance is being ended.
     pub(crate) fn kept(&self, id: InstanceId) -> Option<KeptInstance> {
         if self.end_requests.is_some() {
             return None;
@@ -190,10 +190,11 @@ impl Instance {
         self.cgroup.as_ref()
     }
 
-    /// The network for a process; `None` is that of the machine.
+    /// Returns the network namespace for a process, or `None` if it uses the machine's network. The namespace is opened
+    /// only once and kept open, because its path may vanish with the node.
     ///
     /// # Errors
-    /// There is no network at the first path that the instance names. The guardian opens no later path.
+    /// The namespace is not open yet, and its path cannot be opened.
     pub(crate) fn open_network(&mut self, place: &ProcessPlacement) -> io::Result<Option<File>> {
         let ProcessPlacement::Inside { network: Some(path) } = place else { return Ok(None) };
         if self.network.is_none() {
@@ -385,7 +386,8 @@ impl Instance {
         self.kill_at
     }
 
-    /// Kills the rest after [`Instance::stop`], when its own processes have ended or have had their time.
+    /// After [`Instance::stop`], kills all remaining processes once the instance's own processes have ended, or the
+    /// grace period is over.
     pub(crate) fn tick(&mut self, now: BootTime) {
         let is_over = |at: BootTime| at <= now || self.running_inside().next().is_none();
         if self.kill_at.is_some_and(is_over) {
@@ -405,7 +407,8 @@ impl Instance {
         self.processes.values().filter(|main| main.is_inside && main.runs).map(Main::keeper)
     }
 
-    /// Forgets the questions of a node that is gone. The instance still ends.
+    /// Drops the pending requests to end the instance, because the node that sent them is gone. The instance still
+    /// ends.
     pub(crate) fn cancel_pending_responses(&mut self) {
         if let Some(questions) = &mut self.end_requests {
             questions.clear();

@@ -76,7 +76,8 @@ impl InstanceStreams {
         self.all.iter().filter_map(|(slot, stream)| Some((*slot, stream.pipe()?)))
     }
 
-    /// Reads from a pipe without waiting. Returns whether that may have been the report of a keeper.
+    /// Reads from a pipe without waiting. Returns whether its data is kept in memory, in which case it may be the
+    /// report of a keeper.
     pub(super) fn read(&mut self, slot: Slot, buffer: &mut [u8]) -> bool {
         let Some(stream) = self.all.get_mut(&slot) else { return false };
         stream.read(buffer);
@@ -88,7 +89,8 @@ impl InstanceStreams {
         !goes_to_files
     }
 
-    /// Ends the last line of a pipe to files. Empty lines are dropped, so it may have its end already.
+    /// Terminates the last line of a pipe that is recorded in files. An extra line ending is harmless, because empty
+    /// lines are dropped.
     pub(super) fn end_line(&mut self, slot: Slot) {
         if let Some(PipeSink::Files(feed)) = self.all.get_mut(&slot).map(Drain::sink_mut) {
             feed.push(b"\n");
@@ -103,7 +105,8 @@ impl InstanceStreams {
         }
     }
 
-    /// Removes a pipe, and returns its tail. A pipe to files has none, and stays.
+    /// Removes a pipe whose output is kept in memory, and returns that output. A pipe that is recorded in files is not
+    /// removed, and yields an empty tail.
     pub(super) fn take_tail(&mut self, slot: Slot) -> Tail {
         if matches!(self.all.get(&slot).map(Drain::sink), Some(PipeSink::Files(_))) {
             return Tail::default();

@@ -117,8 +117,9 @@ impl StartFailure {
     /// Interprets an error of execvp(3). `is_searched`: whether the program was looked up in `PATH`.
     pub fn of_exec(errno: Errno, is_searched: bool, file_exists: bool) -> Self {
         match (errno, file_exists) {
+            // The program exists, so the missing file is its interpreter.
             (Errno::ENOENT, true) => failed(StartStep::Interpreter)(errno),
-            // The user may not enter some directory in PATH.
+            // The program was not found; the error only comes from a directory in PATH that the user may not enter.
             (Errno::EACCES, false) if is_searched => failed(StartStep::Exec)(Errno::ENOENT),
             _ => failed(StartStep::Exec)(errno),
         }

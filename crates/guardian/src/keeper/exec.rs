@@ -100,7 +100,8 @@ pub(super) fn fork_keeper() -> Result<ForkResult, Errno> {
     unsafe { fork() }
 }
 
-/// Starts the program of an instance. Its keeper is new, and so has one thread.
+/// Starts the program of an instance with `fork`. That is safe, because the keeper of an instance is new, and has only
+/// one thread.
 pub(super) fn start_with_fork(
     plan: &ProgramPlan,
     files: &Files,

@@ -76,7 +76,7 @@ pub(super) enum ForkSide {
     InLauncher(UnixStream),
 }
 
-/// The request of a try whose program is a launcher that may be forked.
+/// Returns the request of a try if its program is a launcher that may be forked instead of executed.
 pub(crate) fn request_of(spec: &StartSpec) -> Option<RequestId> {
     let ProcessKey::Try(key) = spec.key else { return None };
     let is_forkable = spec.program == "/proc/self/exe" && spec.args == FORKABLE;
@@ -161,11 +161,12 @@ impl Launcher {
     }
 }
 
-/// Leaves a new launcher the rights that an executed one has.
+/// Restricts a newly forked launcher to the rights that an executed one would have.
 fn confine(plan: &ProgramPlan, user: Option<&Credentials>, keeper: Pid) -> Result<(), StartFailure> {
     let setup = failed(StartStep::Setup);
     setsid().map_err(&setup)?;
     rights::restrict(plan, user)?;
+    // Its memory is a copy of the keeper's, and holds secrets, so no job may trace it.
     prctl::set_dumpable(false).and(prctl::set_name(c"step-launcher")).map_err(&setup)?;
     exec::die_with(keeper)
 }
@@ -208,7 +209,8 @@ fn enter_next_try(mut socket: &UnixStream) -> io::Result<Environment> {
     Ok(environment)
 }
 
-/// Closes the streams of a try, whose ends the guardian waits for.
+/// Detaches the launcher from a finished try: points its standard streams to `/dev/null`, because the guardian waits
+/// for those pipes to close, and leaves the try's directory.
 fn leave_try() -> io::Result<()> {
     io::stdout().flush()?;
     let null = File::options().read(true).write(true).open("/dev/null")?;

@@ -100,7 +100,7 @@ impl KeeperPool {
         self.idle.front().map(|(_, until)| *until)
     }
 
-    /// Ends the keepers that have waited in vain.
+    /// Kills the keepers that have been idle past their deadline.
     pub(crate) fn tick(&mut self, now: BootTime) {
         while let Some((keeper, _)) = self.idle.pop_front_if(|(_, until)| *until <= now) {
             processes::kill_all(&[keeper.pid]);

@@ -193,8 +193,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Whether the end of the program has to wait for other processes. After a stop, the tool below a script may need
-    /// longer than its shell.
+    /// Whether the report of the program's end must wait for its descendants. After a stop, a tool that a script has
+    /// started may need longer to exit than the shell.
     fn is_waiting_for_others(&mut self) -> io::Result<bool> {
         let Some(main) = &mut self.main else { return Ok(false) };
         main.descendants_deadline.take_if(|until| self.is_killing_all || *until <= Instant::now());

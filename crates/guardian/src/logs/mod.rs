@@ -56,13 +56,16 @@ impl LogDirectory {
         pieces.extend(segment::read(&log, Stream::Stderr, after.stderr, PAGE_BYTES)?);
         pieces.sort_by_key(|piece| piece.at);
         // Keep only one page. Beyond it, the order may be wrong: one stream may have older pieces that were not read.
-        let mut bytes = 0;
-        pieces.retain(|piece| {
-            let fits = bytes < PAGE_BYTES;
-            bytes += segment::stored_bytes(piece);
-            fits
-        });
-        Ok(pieces)
+        let mut page = Vec::new();
+        let mut page_bytes = 0;
+        for piece in pieces {
+            if page_bytes >= PAGE_BYTES {
+                break;
+            }
+            page_bytes += segment::stored_bytes(&piece);
+            page.push(piece);
+        }
+        Ok(page)
     }
 
     /// Removes the logs of these requests, and returns the requests that still have one.

@@ -42,6 +42,8 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
+    /// Starts the thread that writes the logs of tries.
+    ///
     /// # Errors
     /// The operating system refuses a thread.
     pub(crate) fn start(directory: LogDirectory, forwarding: ForwardingDirectory) -> io::Result<Self> {

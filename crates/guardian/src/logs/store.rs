@@ -35,7 +35,7 @@ pub(super) struct LogStore {
 }
 
 impl LogStore {
-    /// Until the node sets a budget, only the disk limits it.
+    /// Creates a store with an unlimited budget, which applies until the node sets one.
     pub(super) fn new(directory: LogDirectory) -> Self {
         let budget = u64::MAX;
         let open = BTreeMap::new();

@@ -52,6 +52,8 @@ impl Writer {
         Self { forwarding, ..self }
     }
 
+    /// Appends a record as one line, after rotating the file if necessary, and marks the output for forwarding.
+    ///
     /// # Errors
     /// The line cannot be written, or not completely.
     pub fn append(&mut self, record: &OutputRecord) -> io::Result<()> {

@@ -133,20 +133,22 @@ impl Service {
         self.wait_until.take_if(|at| *at <= now).is_some()
     }
 
+    /// Sets the deadline at which the instances end unless another node begins. An existing deadline stays.
     pub(crate) fn note_node_gone(&mut self, now: BootTime) {
-        // A node that never ran an instance does not lengthen the wait. It may fail again and again, while
-        // the cluster replaces the instances.
+        // If the node never ran an instance, only the rest of the previous wait is left. Such a node may fail again and
+        // again, while the cluster replaces the instances.
         self.wait_until
             .get_or_insert_with(|| now.after(self.remaining_wait.take().unwrap_or(self.node_wait)));
     }
 
-    /// Gives the next node its whole time again, if the instances wait for one.
+    /// Restarts the full wait for the next node, if the instances are waiting for one.
     pub(crate) fn extend_wait(&mut self, now: BootTime) {
         if self.wait_until.is_some() {
             self.wait_until = Some(now.after(self.node_wait));
         }
     }
 
+    /// Suspends the wait for a node. Its remainder is kept, in case this node ends before it has run an instance.
     pub(crate) fn note_node_begun(&mut self, now: BootTime) {
         if let Some(until) = self.wait_until.take() {
             self.remaining_wait = Some(until.since(now));

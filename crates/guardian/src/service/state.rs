@@ -55,6 +55,8 @@ pub(crate) struct SavedTries {
 }
 
 impl State {
+    /// Serializes the state after its version. The tries follow with a version of their own, so that a binary that does
+    /// not know it can ignore them.
     pub(super) fn encode(&self) -> Vec<u8> {
         let encoded = match &self.tries {
             Some(tries) => postcard::to_stdvec(&(VERSION, self, TRIES_VERSION, tries)),
@@ -63,6 +65,8 @@ impl State {
         encoded.expect("states are serialisable")
     }
 
+    /// Reads the state from the start of `file`.
+    ///
     /// # Errors
     /// This binary does not know the version of the state.
     pub(super) fn read(mut file: File) -> io::Result<Self> {

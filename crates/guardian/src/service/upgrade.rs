@@ -128,7 +128,8 @@ pub(crate) struct Restart {
 }
 
 impl Restart {
-    /// Call it when everything that this guardian started has ended. Returns only if it fails.
+    /// Restarts the service with the new binary and the original limit of open files. Call it only after all of the
+    /// guardian's processes have ended. Returns only if it fails.
     pub(crate) fn execute(self) -> io::Error {
         let Self { program, arguments, open_files: (soft, hard) } = self;
         if let Err(errno) = setrlimit(Resource::RLIMIT_NOFILE, soft, hard) {
