@@ -34,7 +34,8 @@ pub enum AclOperation {
 }
 
 impl Acl {
-    /// The ACL of a request type. One in the steps format is for operators, unless its spec says otherwise.
+    /// Returns the ACL of a request type. A spec in the steps format (with a `frame`) that declares no ACL is limited
+    /// to operators, if authentication is required and the policy is not strict.
     pub fn of_request(spec: &Sequence, policy: &AuthPolicy) -> Self {
         let is_for_operators =
             spec.frame.is_some() && spec.acl.is_empty() && policy.required && !policy.strict;

@@ -174,6 +174,7 @@ impl Auth {
         self.append(&row, sink);
     }
 
+    /// Records that all audit records before the number `next` have been forwarded.
     pub(crate) fn note_forwarded(&mut self, next: u64, sink: &mut RowSink) {
         let now = AuditRange { forwarded: next, ..self.trail };
         self.trail.replace_with(now, sink);

@@ -54,7 +54,8 @@ pub enum ExchangeError {
 }
 
 impl Exchange {
-    /// Keeps only the claims that the matching grants name.
+    /// Creates the command from the claims of an ID token. It keeps only the claims that the issuer's matching grants
+    /// name.
     pub fn new(
         id: TokenId,
         hash: SecretHash,

@@ -50,6 +50,7 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
 fn check_no_admin_lockout(auth: &Auth, change: &PolicyChange, caller: &Caller) -> Result<(), Rejection> {
     let changed = change.apply_to(auth.policy())?;
     let is_locked_out = changed.required && auth.policy().is_admin(caller) && !changed.is_admin(caller);
+    // If no permanent admin token would remain, `change_policy` refuses the change with its own error.
     if is_locked_out && auth.has_permanent_admin_token(&changed, None) {
         Err(Rejection::LocksOut)
     } else {

@@ -46,7 +46,8 @@ impl Auth {
         &self.policy
     }
 
-    /// The tokens for monitoring systems and proxies that may also read and start requests.
+    /// Returns the tokens that have only monitoring roles, but may still read and start requests, because the policy
+    /// does not set `confine_monitoring`.
     pub fn unconfined_tokens(&self) -> impl Iterator<Item = &Token> {
         let policy = self.policy();
         let is_unconfined = policy.required && !policy.confine_monitoring;

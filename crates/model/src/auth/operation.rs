@@ -126,8 +126,9 @@ impl Operation {
         }
     }
 
-    /// Whether a scoped role can grant it on the objects of its project. The others concern the whole cluster. So does
-    /// [`Self::Administer`], except for the removal of a volume.
+    /// Whether a role that is scoped to a project can grant this operation on that project's objects. The other
+    /// operations concern the whole cluster. For [`Self::Administer`], a scoped role covers only the removal of a
+    /// volume.
     pub fn can_be_scoped(self) -> bool {
         match self {
             Self::ReadRequests

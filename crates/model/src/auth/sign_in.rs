@@ -107,7 +107,7 @@ pub(super) fn open_session(auth: &Auth, now: Timestamp, open: &OpenSession) -> D
     Ok((CommandOutput::TokenCreated { id: open.id }, events))
 }
 
-/// A new session or code with the rights of `like`.
+/// Returns the event that creates a session or a sign-in code with the caller name and the roles of the token `like`.
 fn create_child_token(
     auth: &Auth,
     like: &Token,

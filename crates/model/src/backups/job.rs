@@ -189,7 +189,9 @@ impl Backups {
     }
 }
 
-/// Lets a command take the lock of a stack. A scheduled backup makes way once, and begins again afterwards.
+/// Returns the events that interrupt the running backups of `stack`, so that a command can take its lock. They begin
+/// again afterwards. Fails if a restore with another `ticket` is open. Unless the command `is_urgent`, it also fails if
+/// a backup was started by a caller, or was interrupted before.
 pub(crate) fn yield_to_lock(
     state: &State,
     stack: &str,

@@ -277,7 +277,7 @@ impl Method {
         }
     }
 
-    /// What a list says beside its kind.
+    /// Describes the method in a few words, which listings show beside its kind.
     pub fn detail(&self) -> String {
         match self {
             Self::Pause(limit) => format!("freezes its writers for at most {}", words::duration(*limit)),

@@ -106,7 +106,8 @@ pub fn plan<'a>(
     Ok(PlannedRestore { backup, target, only_lost, volumes, is_default_backup: request.backup.is_none() })
 }
 
-/// A restore reads and replaces data, so it needs the rights of an import.
+/// Checks that `caller` may restore `subject`. A restore reads and replaces data, so it needs the same rights as an
+/// import. A subject that belongs to the whole cluster needs an administrator.
 pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> Result<(), Rejection> {
     let policy = state.auth.policy();
     let Some(object) = view::object_of(subject) else {
@@ -248,10 +249,11 @@ impl PlannedRestore<'_> {
         ))
     }
 
-    /// Warns that the volumes that are not lost keep their data. They may have seen the migrations of a later release.
+    /// Returns a warning if only the lost volumes are restored, from a backup of another release than the present one.
+    /// The intact volumes keep their data, which a later release may have migrated.
     fn newer_data_warning(&self, state: &State) -> Option<String> {
-        let release =
-            subjects::release_of(state, &self.target).filter(|it| Some(*it) != self.backup.release)?;
+        let release = subjects::release_of(state, &self.target)
+            .filter(|newest| Some(*newest) != self.backup.release)?;
         let has_intact_volume = subjects::lost(state, &self.volumes).count() < self.volumes.len();
         if !self.only_lost || !has_intact_volume {
             return None;
@@ -267,7 +269,8 @@ fn id_and_time(backup: &BackupRecord) -> String {
     format!("{} of {}", backup.id.short(), UtcTime::from_unix_nanos(backup.at.as_secs() * 1_000_000_000))
 }
 
-/// The instances of the LRPs that a restore stops: the services of a stack, or the users of a volume.
+/// Returns the instance count of each LRP that a restore must stop: the services of a stack, or the LRPs that mount a
+/// volume.
 fn instances_to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> {
     let lrps: Vec<&Arc<DesiredRecord>> = match target {
         BackupSubject::Stack(name) => state
@@ -303,7 +306,8 @@ pub(super) fn stage(
     Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(volume) })])
 }
 
-/// Notes the instances that the services have, before the restore stops them.
+/// Moves a restore from staging to stopping, and records the instance count of each service before it is stopped. A
+/// repeat keeps the first counts.
 pub(super) fn begin_stop(state: &State, job: &RepositoryJob) -> Result<Vec<Event>, Rejection> {
     let mut job = job.clone();
     let stopped = instances_to_stop(state, &job.subject);
@@ -341,7 +345,7 @@ pub(super) fn commit(
 /// The phase of each volume that a restore has begun to stage, and that its cell has not installed yet.
 pub fn transfers(state: &State, job: u64) -> BTreeMap<&VolumeName, TransferPhase> {
     let phases = state.volumes.iter().filter_map(|(name, volume)| {
-        let transfer = volume.transfer.filter(|it| it.restore_job() == Some(job))?;
+        let transfer = volume.transfer.filter(|transfer| transfer.restore_job() == Some(job))?;
         Some((name, transfer.phase))
     });
     phases.collect()

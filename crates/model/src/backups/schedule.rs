@@ -118,8 +118,8 @@ fn has_release_since(state: &State, time: Timestamp) -> bool {
     newest.any(|at| at.unix_nanos() > i128::from(began_after.0))
 }
 
-/// When the next check of a subject is due; `None` if it has no backup, or a failed check has found that damaged. The
-/// first backup is checked at once.
+/// Returns when the next check of a subject's backups is due. The first backup is checked at once. Returns `None` if
+/// there is no backup, or if the last check has failed and the newest backup is damaged.
 fn next_check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
     let last = state.backups.last_own(subject)?;
     let status = state.backups.status(subject)?;

@@ -54,8 +54,8 @@ pub fn all(state: &State) -> Subjects {
     subjects
 }
 
-/// Whether a volume counts as a named volume. Those of instances and those that a restore has set aside count only once
-/// something mounts them by name.
+/// Whether a volume counts as a named volume. A volume with a generated name, which belongs to an instance or was set
+/// aside by a restore, counts only while something mounts it by that name.
 fn is_named(state: &State, name: &VolumeName, volume: &Volume) -> bool {
     let is_generated = instance::owner(name.as_str()).is_some() || transfer::is_set_aside(name.as_str());
     let is_mounted_by_name = || !volume.is_attached && volumes::users(state, name) != Users::default();
@@ -83,11 +83,11 @@ pub fn interval_of(state: &State, volume: &VolumeName) -> Duration {
     policy_secs.map_or_else(|| default_interval(state), Duration::from_secs)
 }
 
-/// The shortest interval of the volumes of a subject.
+/// Returns the shortest backup interval among the `volumes` that have content, or the default interval if none has.
 pub fn shortest_interval(state: &State, volumes: &[VolumeName]) -> Duration {
-    let with_content = volumes
-        .iter()
-        .filter(|name| state.volumes.get(name.as_str()).is_some_and(|it| has_content(state, name, it)));
+    let with_content = volumes.iter().filter(|name| {
+        state.volumes.get(name.as_str()).is_some_and(|volume| has_content(state, name, volume))
+    });
     with_content.map(|name| interval_of(state, name)).min().unwrap_or_else(|| default_interval(state))
 }
 

@@ -63,8 +63,8 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
     Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
 }
 
-/// Removes an image that nothing uses. One that lacks blobs may go despite its users, because nobody may be able to build
-/// the same digest again.
+/// Removes an image, unless it is in use. An image that lacks blobs can be removed even then, because it may be
+/// impossible to build the same digest again.
 pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
     let is_complete = state.blobs.missing(state.blobs.image(id)?).next().is_none();
     if is_complete && let Some(users) = image_users::blocking(state).get(id) {

@@ -53,7 +53,8 @@ pub fn all(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     find(state, |_| true)
 }
 
-/// As [`all`], without the releases of stacks that are down. Those keep an image only until a caller removes it.
+/// Returns the users that prevent the removal of each image. Unlike [`all`], it omits the releases of stacks that are
+/// down: they keep an image from expiring, but a caller may remove it.
 pub(super) fn blocking(state: &State) -> BTreeMap<ImageId, Vec<String>> {
     find(state, |stack| {
         stack.manifests().any(|manifest| state.lrps.desired(manifest.guid.as_str()).is_some())
@@ -125,10 +126,10 @@ fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<Imag
 /// Refuses new work whose image no cell could pull. An LRP may keep a lost image, because its cells may still have it.
 pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
     let (rootfs, sandbox, existing_lrp) = match command {
-        Command::Lrp(LrpCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
-        Command::Task(TaskCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
-        Command::Lrp(LrpCommand::Apply(it)) => {
-            (&it.definition.rootfs, &it.definition.sandbox, state.lrps.desired(it.guid.as_str()))
+        Command::Lrp(LrpCommand::Desire(lrp)) => (&lrp.definition.rootfs, &lrp.definition.sandbox, None),
+        Command::Task(TaskCommand::Desire(task)) => (&task.definition.rootfs, &task.definition.sandbox, None),
+        Command::Lrp(LrpCommand::Apply(lrp)) => {
+            (&lrp.definition.rootfs, &lrp.definition.sandbox, state.lrps.desired(lrp.guid.as_str()))
         }
         _ => return Ok(()),
     };
@@ -137,7 +138,7 @@ pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
     }
     let named = named_by(rootfs, sandbox);
     let already_used =
-        existing_lrp.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
+        existing_lrp.map(|lrp| named_by(&lrp.definition.rootfs, &lrp.definition.sandbox)).unwrap_or_default();
     for image in named.into_iter().filter(|image| !already_used.contains(image)) {
         state.blobs.whole_image(&image?)?;
     }

@@ -148,7 +148,8 @@ impl Blobs {
         image.blobs.iter().copied().filter(move |id| self.stored(*id).is_err())
     }
 
-    /// The images that have lost blobs, also if a second push of a used one has not finished.
+    /// Returns the images that have lost a blob. For an image in use, any missing blob counts, even one that a second
+    /// push is still uploading.
     pub fn lost_images(&self) -> impl Iterator<Item = (&ImageId, &StoredImage)> {
         self.images().filter(move |(_, image)| {
             let is_used = image.unused_since.is_none();
@@ -168,7 +169,8 @@ impl Blobs {
         }
     }
 
-    /// A retry inherits the blobs of its request. The end of a request starts their retention.
+    /// Updates the blobs after an event of a request. A retry becomes a user of the original request's blobs, and the
+    /// end of a request starts the retention period of its blobs.
     pub(crate) fn follow_request(&mut self, event: &WorkflowEvent, sink: &mut RowSink) {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {

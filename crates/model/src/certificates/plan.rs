@@ -95,7 +95,9 @@ pub fn source(state: &State, host: &str) -> Option<CertificateOrigin> {
     }
 }
 
-/// The earliest log time of the next attempt; `None` if there will be none.
+/// Returns the earliest log time at which to obtain a certificate for `host` from `source`: the retry time after
+/// earlier attempts, the renewal time of an issued certificate, or else at once. Returns `None` if no renewal is
+/// planned, or the cluster has no room for another certificate.
 pub fn next_attempt(state: &State, host: &str, source: &CertificateOrigin) -> Option<Timestamp> {
     let certificates = &state.certificates;
     match (certificates.attempts(host, source), certificates.issued(host)) {

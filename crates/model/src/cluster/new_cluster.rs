@@ -136,7 +136,7 @@ pub(crate) fn release(state: &State, at: Timestamp) -> (CommandOutput, Vec<Event
     let stays = |node: &NodeId| !state.is_leaving(*node) && !state.is_gone(*node);
     let drained = state.records().filter(|record| record.draining).map(|record| record.incarnation.node);
     let undrained = drained.filter(stays).map(|node| Event::NodeDrained { node, draining: false });
-    // The release comes last. So requests are spread over all nodes, and the first one does not get them all.
+    // Undrain all nodes before the release. Otherwise the first undrained node would get all requests.
     (CommandOutput::Done, undrained.chain([Event::Released { at }]).collect())
 }
 
@@ -160,5 +160,6 @@ pub(crate) fn evolve_released(state: &mut State, at: Timestamp, sink: &mut RowSi
     let before = state.unreleased.take().expect("only a held cluster is released");
     sink.replace(&Key::new(Table::Unreleased), Some(&before), None);
     let restored = state.cluster.expect("only a founded cluster is held");
+    // A restored cluster counts as bootstrapped at its release.
     cluster::evolve(&mut state.cluster, Cluster { founded_at: at, ..restored }, sink);
 }

@@ -61,6 +61,7 @@ fn quote(caller: &str) -> String {
     }
 }
 
+/// Returns the end of a denial message, which lists the roles beside the admin roles that grant `operation`.
 fn other_roles(operation: Operation) -> String {
     match roles_that_grant(operation) {
         [] => String::new(),

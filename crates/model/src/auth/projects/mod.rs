@@ -142,7 +142,8 @@ impl Projects {
         })
     }
 
-    /// As [`Self::check_use`], for work that only reads the object. That may also be an image of a source.
+    /// As [`Self::check_use`], for work that only reads the object. Such work may also use the images of the projects
+    /// that `project` lists as its sources.
     pub fn check_read(&self, project: &str, object: &Object<'_>) -> Result<(), OutOfScope> {
         let is_image_of_source = object.kind == ObjectKind::Image
             && self.owner(object).is_some_and(|owner| self.has_source(project, owner));
@@ -162,8 +163,8 @@ impl Projects {
         self.live.get_key_value(name).map(|(name, _)| &**name)
     }
 
-    /// The project with the longest name that is the whole name, or the part before a separator. Compose names
-    /// networks `shop_back`, and the volume of an instance is `shop.0.1`.
+    /// Returns the project whose name equals `name`, or is its longest prefix before a separator. So `shop` owns the
+    /// network `shop_back` and the volume `shop.0.1`. The objects of the ingress proxy belong to no project.
     fn owner_by_prefix(&self, name: &str) -> Option<&str> {
         if name.starts_with(PROXY) {
             return None;
@@ -172,7 +173,8 @@ impl Projects {
         [name].into_iter().chain(prefixes).find_map(|prefix| self.named(prefix))
     }
 
-    /// The project with the most specific pattern.
+    /// Returns the project that owns a host name. It tries the exact name first, and then ever shorter wildcards:
+    /// `*.b.c` and `*.c` for `a.b.c`.
     fn owner_by_host(&self, host: &str) -> Option<&str> {
         let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
         [host.to_owned()]

@@ -59,7 +59,7 @@ impl NetworkChange {
         Ok(())
     }
 
-    /// For the audit log.
+    /// Describes each changed setting as `name=value`, for the audit log.
     pub(super) fn describe(&self) -> impl Iterator<Item = String> {
         let ports = |ports: &Vec<u16>| Vec::from_iter(ports.iter().map(u16::to_string)).join(",");
         let words = [

@@ -10,7 +10,8 @@ use crate::{
 
 const READS_ALL: &str = "lets the token read the requests and logs of the whole cluster";
 
-/// Refuses `operator@shpo`, which as an ordinary role could read all requests. A cluster without projects takes any name.
+/// Refuses a built-in role that is scoped to an unknown project, such as the typo `operator@shpo`. It would count as an
+/// ordinary role, which can read all requests. A cluster without projects accepts any role.
 pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), Rejection> {
     let projects = &policy.projects;
     if projects.is_empty() {
@@ -27,7 +28,8 @@ pub fn check_scopes(policy: &AuthPolicy, roles: &[Arc<str>]) -> Result<(), Rejec
     Err(invalid("the token", &reason))
 }
 
-/// The project that `deploy@shop-stagign` misses by one typo. As an ordinary role, it has rights in all projects.
+/// Returns the project that the scope of `role` misses by one typo, as in `deploy@shop-stagign`. Such a role counts as
+/// an ordinary one, and so has rights in all projects.
 pub fn misspelt_project<'a>(policy: &'a AuthPolicy, role: &str) -> Option<&'a str> {
     let (_, given) = role.rsplit_once('@').filter(|(_, given)| policy.projects.get(given).is_none())?;
     let mut names = policy.projects.iter().map(|(name, _)| &**name);
@@ -74,7 +76,8 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
     roles.iter().filter_map(warning).collect()
 }
 
-/// The built-in role and the other word in `lrps:write:staging` or `staging/operator`.
+/// Recognises a scope with the wrong separator, such as `lrps:write:staging` or `staging/operator`. Returns the
+/// built-in role and the presumed project.
 fn misspelt_scope(role: &str) -> Option<(&str, &str)> {
     if Operation::named(role).is_some() {
         return None;

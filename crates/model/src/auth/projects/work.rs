@@ -233,8 +233,9 @@ impl<'a> References<'a> {
         self.add_host_access(calls_host, "the address host-gateway");
     }
 
-    /// Adds a stored image by its name, and keeps any other for a lookup by digest. The name suffices, because apply
-    /// refuses a stored image that does not exist. A plan may precede its push.
+    /// Adds a reference to an image. An image in the cluster's store is added by name, without a check that it exists:
+    /// a plan may precede its push, and apply refuses a missing image. An image from a registry is kept for a later
+    /// lookup by digest.
     fn add_image(&mut self, image: Image) {
         if image.is_stored() {
             self.add(ObjectKind::Image, &image.repository);

@@ -145,7 +145,7 @@ impl BackupsCommand {
         Self::Report { attempt, report: Some(report) }
     }
 
-    /// `None` if only the leader proposes it.
+    /// Returns the operation that a caller needs for this command, or `None` if only the leader proposes it.
     pub(crate) fn operation(&self) -> Option<Operation> {
         Some(match self {
             Self::Start { by: None, .. } | Self::Claim { .. } | Self::Report { .. } => return None,

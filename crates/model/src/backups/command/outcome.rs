@@ -74,7 +74,8 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
     events
 }
 
-/// Lets the next attempt start the services again. The job ends after that.
+/// Handles a restore that has failed after it began to stop services. It discards the staged data and records the
+/// failure, but leaves the job open, so that its next attempt starts the services again.
 fn undo_stop(state: &State, mut job: RepositoryJob, failure: Option<BackupFailure>) -> Vec<Event> {
     sometimes!("a restore fails after it has stopped services");
     mutant!(

@@ -92,6 +92,7 @@ pub(super) fn set_policy(
     Ok(vec![Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now })])
 }
 
+/// Records that the pause of these volumes was too short for the copy, so that later backups do not pause them again.
 pub(super) fn note_overrun(state: &State, volumes: &[VolumeName]) -> Vec<Event> {
     let note = |volume: &VolumeName| {
         let policy = state.backups.policy(volume.as_str()).cloned().unwrap_or_default();

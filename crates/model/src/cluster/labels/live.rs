@@ -59,7 +59,7 @@ impl LabelTable {
 
     /// The keys that any machine has, in order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
-        // Values are ASCII, so this one sorts after all of them.
+        // Skip to the first entry of the next key. Values are ASCII, so U+0080 sorts after all of them.
         let next = move |(key, ..): &&Entry| self.first_entry_after(key, "\u{80}");
         successors(self.index.get_min(), next).map(|(key, ..)| key)
     }

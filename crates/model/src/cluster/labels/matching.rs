@@ -83,7 +83,8 @@ impl State {
         format!("no machine matches {wanted}; labels: {labels}{kinds}")
     }
 
-    /// The machines that have started and were not removed: at least those with the labels of the selector.
+    /// Returns the machines that may match `selector`, among those that have started and were not removed. It filters
+    /// by at most one term, so the caller must check the others.
     fn candidates(&self, selector: &Selector) -> impl Iterator<Item = NodeId> {
         // `kind` has no index. Of the other terms, `name` selects the fewest machines.
         let narrowest =

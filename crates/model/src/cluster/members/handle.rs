@@ -81,7 +81,8 @@ pub(crate) fn begin(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
     members.chain(authority.map(MembersEvent::AuthorityReplaced)).map(Event::Members).collect()
 }
 
-/// Whether a node can be the member of a new cluster with this content: it is new, or stays the same node.
+/// Whether `node` with `key` can be the only member of a new cluster that is made from `state`. Either it is a member
+/// with that key already, or both its id and its key are unused.
 pub(crate) fn can_be_sole_member(state: &State, node: NodeId, key: KeyHash) -> bool {
     match state.members.get(node) {
         Some(Member::Present(present)) => present.key == key,
@@ -268,8 +269,8 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
     Ok((CommandOutput::Done, events))
 }
 
-/// Refuses an authority that does not follow the present one. After two rotations at once, clients that got
-/// the first new certificate would otherwise trust no node.
+/// Replaces the certificate authority. It refuses one that does not name the present certificate as its predecessor.
+/// Otherwise, after two concurrent rotations, clients that got the first new certificate would trust no node.
 fn replace_authority(members: &Members, authority: &Authority) -> Decision {
     let present = members.authority();
     if present.is_some_and(|present| **present == *authority) {
@@ -283,8 +284,8 @@ fn replace_authority(members: &Members, authority: &Authority) -> Decision {
     Ok((CommandOutput::Done, vec![Event::Members(replaced)]))
 }
 
-/// Refuses a change by a caller that has seen other members. Two operators that remove one node each could
-/// otherwise leave too few.
+/// Refuses a change if the members have changed since the revision that the caller has `seen`. Otherwise two operators
+/// that each remove one node could leave too few.
 fn check_revision(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
     let revision = members.revision();
     mutant!("members-not-compared", return Ok(()));

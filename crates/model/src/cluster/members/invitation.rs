@@ -57,6 +57,7 @@ impl Invitation {
         mutant!("token-used-twice", return self.clone());
         let uses_left = self.uses_left - 1;
         let is_used_up = uses_left == 0;
+        // A used-up invitation is kept for a while, so that its last user can ask again after a lost response.
         let expires_at =
             if is_used_up { self.expires_at.min(now.after(USED_UP_KEPT)) } else { self.expires_at };
         Self { expires_at, uses_left, ..self.clone() }

@@ -199,8 +199,8 @@ impl PlanInput<'_> {
         self.member(node)?.replaces
     }
 
-    /// Whether a node without a vote is no longer needed: the one that replaces it votes, or is fit to vote.
-    /// The cluster may have enough voters already.
+    /// Whether a node without a vote has a replacement that votes, or is fit to vote. Being fit suffices, because the
+    /// cluster may have enough voters already.
     fn has_successor(&self, node: NodeId) -> bool {
         let mut replacements =
             self.state.members.present().filter(|(_, replacement)| replacement.replaces == Some(node));
