@@ -74,7 +74,7 @@ impl FromStr for CollectorUrl {
     }
 }
 
-/// Whether it has the form `HOST` or `HOST:PORT`.
+/// Whether `authority` has the form `HOST` or `HOST:PORT`. In `[::1]`, the last colon is part of the host.
 fn is_host_and_port(authority: &str) -> bool {
     match authority.rsplit_once(':') {
         Some((host, port)) if !authority.ends_with(']') => {
@@ -90,7 +90,8 @@ impl fmt::Display for CollectorUrl {
     }
 }
 
-/// Decides on `AuditForwarded`.
+/// Decides on `AuditForwarded`, which marks the audit records with numbers below `next` as forwarded. The mark never
+/// moves back, nor beyond the end of the audit log.
 pub(crate) fn advance_audit(state: &State, next: u64) -> Vec<Event> {
     let trail = state.auth.trail();
     let is_progress = trail.first_unforwarded() < next && next <= trail.next();
@@ -140,7 +141,8 @@ impl ResourceAttributes {
 }
 
 impl OutputOrigin {
-    /// Work that the cluster has forgotten gets the attributes that follow from its name.
+    /// Returns the attributes that describe this instance, task or try to the log collector. If the cluster has
+    /// forgotten the work, it gets only the attributes that follow from its name.
     pub fn attributes(&self, state: &State, rows: &dyn RowReader) -> Result<ResourceAttributes, LoadError> {
         match self {
             Self::Instance { guid, index, version } => Ok(of_instance(state, guid, *index, *version)),
@@ -163,6 +165,7 @@ fn of_instance(state: &State, guid: &str, index: u32, version: Option<u32>) -> R
     attributes
 }
 
+/// Returns the log attributes of a task. For a task of a compose stack, the version is the stack's latest release.
 fn of_task(state: &State, guid: &str) -> ResourceAttributes {
     let (mut attributes, stack) = ResourceAttributes::of_process(state, "task", ObjectKind::Task, guid);
     let stack = stack.and_then(|stack| state.compose.get(&stack));

@@ -41,10 +41,11 @@ pub fn disturbs(name: &'static str) -> bool {
     PROBE.with_borrow_mut(|probe| probe.as_mut().is_some_and(|probe| probe.disturbs(name)))
 }
 
-/// See `failpoint!`.
+/// Reports the failpoint `name` to this thread's probe, and runs the fault that the probe injects there, if any. See
+/// `failpoint!`.
 pub fn passing(name: &'static str) {
     let fault = PROBE.with_borrow_mut(|probe| probe.as_mut().and_then(|probe| probe.passed(name)));
-    // The fault may reach other places, so the probe must not be borrowed.
+    // Run the fault after the borrow has ended, because it may call the probe again.
     if let Some(fault) = fault {
         fault();
     }

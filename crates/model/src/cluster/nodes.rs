@@ -102,7 +102,8 @@ pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection>
     Ok(session_ended.into_iter().chain(join_events(state, joined)).collect())
 }
 
-/// The events of a join. A node that joins a held cluster is drained from its first moment.
+/// Returns the events that record a join. The node is also drained if it must take no work: the cluster is restored
+/// but not released yet, or the node is a worker that is being removed.
 fn join_events(state: &State, joined: &NodeJoined) -> Vec<Event> {
     let node = joined.node();
     let is_drained = state.record(node).is_some_and(|known| known.draining);
@@ -123,9 +124,10 @@ fn is_leaving_worker(state: &State, node: NodeId) -> bool {
     state.workers.get(node).is_some_and(|worker| worker.is_leaving)
 }
 
-/// Decides on `NodeLost`. An older incarnation, or one that is lost already, changes nothing. A leader that
-/// was partitioned or suspended receives no heartbeats, and may declare nodes lost long after another leader has
-/// replaced it. The term shows that.
+/// Decides on `NodeLost`. Changes nothing if the incarnation is outdated or lost already.
+///
+/// `term` is the term of the leader that proposed the command, and must be the current one. A partitioned or
+/// suspended leader receives no heartbeats, and may declare nodes lost long after another leader has replaced it.
 pub(crate) fn lose(state: &State, incarnation: Incarnation, term: u64) -> Result<Vec<Event>, Rejection> {
     check_term(state, term)?;
     let known = newest_record(state, incarnation)?;
@@ -142,7 +144,7 @@ pub(crate) fn end(state: &State, record: &NodeRecord) -> Vec<Event> {
     ended.into_iter().chain([Event::NodeLost { incarnation }]).collect()
 }
 
-/// Refuses the judgement of a leader of an earlier term.
+/// Rejects a command that a leader proposed in the term `given`, unless that is the current term.
 fn check_term(state: &State, given: u64) -> Result<(), Rejection> {
     mutant!("stale-term-accepted", return Ok(()));
     let now = state.term();
@@ -175,7 +177,8 @@ pub(crate) fn drain(
     Ok(events)
 }
 
-/// Decides on `UndrainNode`. Repeats change nothing. While the cluster is held, no node is undrained.
+/// Decides on `UndrainNode`, which also ends the hold on the node's alerts. A repeat changes nothing. Fails while a
+/// restored cluster is not released yet, or the node is being removed.
 pub(crate) fn undrain(state: &State, at: Timestamp, node: NodeId) -> Result<Vec<Event>, Rejection> {
     let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
     if state.is_held() {
@@ -210,13 +213,15 @@ pub(crate) fn set_impaired(
     Ok(if is_change { vec![Event::NodeImpaired { node: incarnation.node, is_impaired }] } else { vec![] })
 }
 
-/// The record of the incarnation's node, if it is the newest of that node.
+/// Returns the record of the incarnation's node, or `None` if the record belongs to another incarnation. Fails if the
+/// node is unknown.
 fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&NodeRecord>, Rejection> {
     let node = incarnation.node;
     let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
     Ok(Some(known).filter(|record| record.incarnation == incarnation))
 }
 
+/// Marks a node as lost. From cluster version 6 on, its record also stores the time of the loss.
 pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
     let at = state.allows(versions::V6).then(|| state.log_time());
     evolve(state, incarnation.node, sink, |record| {

@@ -319,7 +319,7 @@ impl Settings {
         named.expect("every setting has a value")
     }
 
-    /// Writes the row of a setting that is not at its default, and changes it.
+    /// Changes a setting and its row. Only a setting that differs from its default has a row.
     pub(crate) fn evolve(&mut self, setting: &Setting, sink: &mut RowSink) {
         let has_row = |value: &&Setting| **value != value.definition().default;
         let before = self.current(setting);

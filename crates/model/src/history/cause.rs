@@ -99,8 +99,8 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
     })
 }
 
-/// The command with a manifest that may have caused the same event. The audit describes it only by its LRP,
-/// so its other fields do not matter.
+/// Builds an `Apply` command that could have caused this creation or change of an LRP, as a search key for the audit
+/// log. The log describes the command only by its LRP, so the other fields are placeholders.
 fn apply_command_for(event: &PublicEvent) -> Option<Command> {
     let desired = match event {
         PublicEvent::Lrp(LrpEvent::DesiredCreated(desired)) => desired,

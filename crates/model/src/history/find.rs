@@ -116,8 +116,8 @@ pub fn find_events(
     Ok(FoundEvents { events, older, newer })
 }
 
-/// The number of the first event for which `is_reached` holds, or the end of the range. It has to hold for
-/// all later events too.
+/// Finds the number of the first event for which `is_reached` holds, or returns the end of the range. This is a
+/// binary search, so `is_reached` must hold for all later events too.
 fn first_event(
     rows: &dyn RowReader,
     range: &Range<u64>,

@@ -89,11 +89,11 @@ impl History {
         self.next += 1;
     }
 
-    /// Begins again without the events of another cluster. Their readers learn that events are gone. The
-    /// store deletes the rows in one step, because there may be very many.
+    /// Empties the history for a new cluster, so that readers learn that the events of the old one are gone. This
+    /// deletes no rows: there may be very many, so the store deletes them in one step.
     pub(crate) fn begin_anew(&mut self) {
         mutant!("history-floor-forgotten", return);
-        // Only a first number above zero shows that events are gone.
+        // Readers detect removed events by `first > 0`, so skip the number 0 even if it was never used.
         self.next = self.next.max(1);
         self.first = self.next;
     }

@@ -23,8 +23,8 @@ pub fn events_from(rows: &dyn RowReader, from: u64, limit: usize) -> Result<Vec<
     rows.scan(&event_key(from), &end, limit).iter().map(|(key, row)| decode(key, row)).collect()
 }
 
-/// The number of the first event after this one, or the next number if there is none yet; `None` if some
-/// event after it may have been removed. The event itself need not have existed.
+/// Returns the number of the first event after `id`, or the number of the next event if there is none yet. Returns
+/// `None` if an event after `id` may have been removed. An event with this id need not have existed.
 pub fn first_after(history: History, rows: &dyn RowReader, id: EventId) -> Result<Option<u64>, LoadError> {
     let first_later = first_number(history.range(), |number| Ok(is_after(event(rows, number)?.id, id)))?;
     mutant!("event-floor-ignored", return Ok(Some(first_later)));

@@ -15,13 +15,13 @@ use crate::{
 /// Events that one command removes at most.
 pub const TRIMMED_MAX: u64 = 4_096;
 
-/// The number of the first event to keep. The events below it are beyond the limits in the settings, and one
-/// command may remove them. `None` if there are none.
+/// Returns the number of the first event to keep, or `None` if no event has to go. The events below it exceed the
+/// count limit or the age limit in the settings. One trim removes at most [`TRIMMED_MAX`] events.
 pub fn trim_below(state: &State, rows: &dyn RowReader, at: Timestamp) -> Result<Option<u64>, LoadError> {
     let first = state.history.first();
     let next = state.history.next();
     let first_within_count = next.saturating_sub(state.settings.events_max()).max(first);
-    // Events are in the order of their times.
+    // Events are ordered by time, so a binary search finds the first one that is young enough.
     let age_max = state.settings.event_age_max();
     let first_within_age = first_number(first_within_count..next.min(first + TRIMMED_MAX), |number| {
         Ok(at.since(event(rows, number)?.at) < age_max)

@@ -125,8 +125,8 @@ pub fn has_options(routes: &BTreeMap<Arc<str>, Arc<str>>) -> bool {
     routes.get(HOSTS).is_some_and(|json| read(HOSTS, json).iter().flatten().any(|route| route.has_options))
 }
 
-/// As [`read`], but an entry with options is an error unless `allows_options`. Earlier releases take such an entry for a
-/// wrong one, and all nodes must agree on that.
+/// Like [`read`], but treats an entry with options as an error unless `allows_options` is set. Earlier releases
+/// consider such an entry invalid, and all nodes must agree on which routes are valid.
 pub(crate) fn read_as(key: &str, json: &str, allows_options: bool) -> Vec<Result<Route, RouteError>> {
     let check_options = |route: Route| match route.has_options && !allows_options {
         true => Err(RouteError::TooEarly(route.site)),
@@ -211,7 +211,7 @@ fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
     Ok(route)
 }
 
-/// Refuses a redirect to a redirect of the same list, and so to itself.
+/// Rejects `route` if it redirects to a site that is itself a redirect in `all`. This includes a redirect to itself.
 fn check_no_redirect_loop(route: Route, all: &[Result<Route, RouteError>]) -> Result<Route, RouteError> {
     let Some(target) = &route.redirect else { return Ok(route) };
     let mut redirects = all.iter().flatten().filter(|other| other.redirect.is_some());

@@ -61,18 +61,19 @@ fn ranks(desired: &DesiredRecord) -> impl Iterator<Item = (Arc<str>, u64)> {
     })
 }
 
-/// The LRPs that name a host, with their ranks. The host belongs to the domain of the first.
+/// Returns the LRPs that claim a host with their ranks, lowest rank first. The domain of the first LRP owns the host.
 pub(super) fn claimants<'a>(
     lrps: &'a Lrps,
     host: &Arc<str>,
 ) -> impl DoubleEndedIterator<Item = (u64, &'a DesiredRecord)> + use<'a> {
-    let at = |rank: u64| (host.clone(), rank, ProcessGuid::lowest());
-    let claims = lrps.host_claims().claims.range(at(0)..at(u64::MAX));
+    let first_key_of = |rank: u64| (host.clone(), rank, ProcessGuid::lowest());
+    let claims = lrps.host_claims().claims.range(first_key_of(0)..first_key_of(u64::MAX));
     claims.filter_map(move |(_, rank, guid)| Some((*rank, &**lrps.desired(guid.as_str())?)))
 }
 
-/// Puts the options in the routes of an LRP into effect. Those that it had before cluster version 6 stay wrong until its
-/// hosts change, because nobody has checked the right to these hosts.
+/// Sets `has_route_options` of a new or changed LRP, which puts the options in its routes into effect. If its hosts
+/// are unchanged, the flag keeps its value. So options from before cluster version 6 stay invalid until the hosts
+/// change, because nobody has checked the right to use these hosts.
 pub(crate) fn update_has_route_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
     let routes = &desired.changeable.routes;
     let before = lrps.desired(desired.guid.as_str()).map(|before| &before.changeable);

@@ -72,8 +72,10 @@ impl Sites {
         self.0.iter()
     }
 
-    /// The allow lists that apply to a site. One without its own has those of the nearest site above it.
+    /// Returns the allow lists that apply to a site. A site without lists of its own inherits them from the site of
+    /// the same host with the longest path prefix that has any.
     pub fn allow_lists(&self, site: &Site) -> Vec<&Vec<String>> {
+        // Sites are sorted by host and path, so a backward scan finds longer prefixes first.
         let of_host = self.0.range(..=site).rev().take_while(|(other, _)| other.host == site.host);
         let mut above =
             of_host.filter(|(other, target)| site.is_below(&other.path) && !target.allow.is_empty());
@@ -88,7 +90,7 @@ impl Sites {
     }
 }
 
-/// The instances behind each TCP port of the proxies. Each has at least one group, which may be empty.
+/// Returns the backends for each TCP port of the proxies. A configured port without a route gets one empty group.
 pub fn tcp_targets(state: &State) -> BTreeMap<u16, BackendGroups> {
     let ports = state.certificates.config().into_iter().flat_map(|config| &config.tcp_ports);
     let is_http2 = false;
@@ -103,7 +105,8 @@ pub fn tcp_targets(state: &State) -> BTreeMap<u16, BackendGroups> {
     targets
 }
 
-/// The sites of all entries with the key `allow`, however wrong they are otherwise.
+/// Returns the sites of all entries in `routes.hosts` that have the key `allow`. It reads the raw JSON, so that
+/// entries which are otherwise invalid count too.
 fn restricted_sites(desired: &DesiredRecord) -> impl Iterator<Item = Site> {
     let entries =
         desired.changeable.routes.get(HOSTS).and_then(|json| serde_json::from_str::<Vec<Value>>(json).ok());

@@ -100,7 +100,7 @@ pub fn of(state: &State, desired: &DesiredRecord) -> impl Iterator<Item = Result
     })
 }
 
-/// The LRPs that would lose a port of the ingress with these projects, and those ports.
+/// Returns each LRP and TCP port of the ingress that the LRP could not use if the cluster had these `projects`.
 pub fn ports_lost_under<'a>(
     state: &'a State,
     projects: &'a Projects,

@@ -88,7 +88,7 @@ impl StatePart {
         }
     }
 
-    /// What makes this part smaller; `None` if users cannot.
+    /// Returns advice on how to shrink this part of the state, or `None` if users cannot shrink it.
     pub fn remedy(self) -> Option<&'static str> {
         match self {
             Self::Variables => Some("delete variables"),
@@ -231,7 +231,8 @@ pub(crate) fn admit(
 /// One entry may end a whole family of requests, and then holds several copies of its rows for the archive. So a family
 /// gets only a part of the budget.
 impl State {
-    /// Whether a family may have further children at a time. The last quarter of the budget is left to other work.
+    /// Whether the state budget allows more concurrent child requests below `root`. Its family may use a tenth of the
+    /// budget, up to `CHILDREN_BYTES_MAX`. The last quarter of the budget is reserved for other work.
     pub fn has_room_for_children(&self, root: RequestId) -> bool {
         self.budget().is_none_or(|Budget { bytes, .. }| {
             self.usage.total() < bytes / 4 * 3

@@ -427,8 +427,8 @@ impl Command {
         }
     }
 
-    /// The cluster version from which on the command may be proposed. Programs of an earlier version cannot
-    /// read it, and would refuse a command that others execute.
+    /// Returns the lowest cluster version in which the command may be proposed. An older binary cannot decode it, and
+    /// would reject a command that the other replicas execute.
     pub fn since(&self) -> u32 {
         if mutant!("new-command-ungated") && matches!(self, Self::Members(_)) {
             return versions::FIRST;

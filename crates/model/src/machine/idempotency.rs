@@ -79,7 +79,8 @@ impl IdempotencyKeys {
         self.by_scope.is_empty()
     }
 
-    /// The remembered reply to a call.
+    /// Returns the reply to an earlier call with the same idempotency key, or a rejection if that call had another
+    /// body.
     pub fn earlier_reply(&self, call: &Idempotency) -> Option<Reply> {
         let first = self.by_scope.get(&call.scope)?;
         sometimes!("a repeated call gets its first answer", first.has_same_body(call));
@@ -200,7 +201,7 @@ impl IdempotencyKeys {
         }
     }
 
-    /// Whether the index by time holds exactly the remembered keys.
+    /// Whether the index by time holds exactly the remembered keys, and the index by caller has as many entries.
     pub(crate) fn index_matches(&self) -> bool {
         self.by_time.len() == self.by_scope.len()
             && self.by_caller.values().map(OrdSet::len).sum::<usize>() == self.len()

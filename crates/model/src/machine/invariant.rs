@@ -33,8 +33,8 @@ pub fn check_loaded(state: &State) -> Result<(), Violation> {
     check_loaded_rows(state)
 }
 
-/// Encodes a State that was just loaded, and compares the result with its rows. They may be any rows of a
-/// larger State.
+/// Checks that a State that was just loaded encodes to the same rows again, by comparing checksums. The loaded rows
+/// may be any subset of the rows of a larger State.
 pub fn check_loaded_rows(state: &State) -> Result<(), Violation> {
     let mut sink = RowSink::of_checksum(state.index());
     state.dump(&mut sink);

@@ -45,9 +45,9 @@ impl LogClock {
     }
 }
 
-/// The median of the voters' wall clocks, each as it reads now (as reported, plus the report's age); `None`
-/// unless more than half of `voters` have reported. If two are in the middle, the earlier counts, since log
-/// time cannot go back after a jump.
+/// Returns the median of the voters' wall clocks, or `None` unless a majority of `voters` has reported. Each item of
+/// `reports` is the reported time plus the age of the report. Of two middle values this picks the earlier, because
+/// log time cannot go back once it has jumped ahead.
 pub fn median(reports: impl IntoIterator<Item = Timestamp>, mut voters: usize) -> Option<Timestamp> {
     mutant!("median-without-majority", voters = 0);
     let mut walls: Vec<_> = reports.into_iter().collect();

@@ -409,6 +409,7 @@ pub(crate) fn check_size(what: &str, text: &str, bytes_max: usize) -> Result<(),
     if text.len() <= bytes_max { Ok(()) } else { Err(Rejection::too_large(what, text.len(), bytes_max)) }
 }
 
+/// Lists `volumes`, the first few of `count` volumes, as in "a, b and 3 more".
 fn first_of(volumes: &[VolumeName], count: u64) -> String {
     let names = volumes.iter().map(VolumeName::as_str).collect::<Vec<_>>().join(", ");
     match count.saturating_sub(volumes.len() as u64) {

@@ -98,8 +98,8 @@ impl Session {
         self.replies.values().flat_map(|replies| replies.iter()).chain(&self.open)
     }
 
-    /// The reply to an executed command that is not settled. Nearly every command is newer than all before
-    /// it. Only repeats and commands that arrive out of order need the search.
+    /// Returns the reply to the command with the number `seq`, if it was executed and is not settled yet. Nearly
+    /// every command has a higher number than all before it, so only repeats and reordered commands need the search.
     fn find(&self, seq: u64) -> Option<&Reply> {
         mutant!("session-repeats-executed", return None);
         if seq > self.newest {
@@ -130,6 +130,8 @@ impl Sessions {
         self.by_node.values()
     }
 
+    /// Looks up a command in the session of its proposer. Commands with a number below `lowest` are settled, so their
+    /// replies are gone.
     pub fn reply(&self, id: &CommandId) -> SessionReply {
         match self.of(id.incarnation) {
             Some(session) if id.seq >= session.lowest => {
@@ -139,7 +141,8 @@ impl Sessions {
         }
     }
 
-    /// Accepts a new command. `Err` has the reply to send without executing it: that of an earlier copy, or a rejection.
+    /// Checks whether a command may be executed. If not, `Err` holds the reply to send instead: the first reply to a
+    /// repeated command, or a rejection because the session is over or full.
     pub(crate) fn admit(&self, id: &CommandId) -> Result<(), Reply> {
         match self.reply(id) {
             SessionReply::Over => {
@@ -164,7 +167,7 @@ impl Sessions {
     /// Remembers the reply of an accepted command. [`Self::close_entry`] writes it with those of the whole
     /// entry.
     pub(crate) fn remember(&mut self, id: &CommandId, reply: &Reply) {
-        // A node that was called to remove itself has ended its own session.
+        // The session is gone if the command has removed the node that proposed it.
         let Some(session) = self.by_node.get_mut(&id.incarnation.node) else { return };
         session.newest = session.newest.max(id.seq);
         session.open.push((id.seq, reply.clone()));

@@ -146,14 +146,15 @@ impl State {
         self.earliest_wait_start().is_some_and(|from| since.max(from).after(wait) <= now)
     }
 
-    /// The earliest time at which a wait can begin; `None` while the cluster is held.
+    /// Returns the earliest time that counts towards a timeout for a node, which is the bootstrap or the release of
+    /// the cluster. Returns `None` while a restored cluster is not released yet, because no such timeout runs then.
     pub(crate) fn earliest_wait_start(&self) -> Option<Timestamp> {
         if self.is_held() {
             return None;
         }
         match self.cluster {
-            // In the first version, the time before the bootstrap or the release counts too.
             Some(cluster) if self.allows(versions::MEMBERS) => Some(cluster.founded_at),
+            // In cluster version 1, the time before the bootstrap or the release counts too.
             _ => Some(Timestamp::ZERO),
         }
     }
@@ -170,7 +171,8 @@ impl State {
         self.tasks.callbacks().filter(move |_| !is_held)
     }
 
-    /// The caller behind a command or an API call. A release or a restore has the rights that its caller had when it began.
+    /// Authenticates the author of a command or an API call. A compose release or a restore acts with the rights that
+    /// its caller had when it began.
     pub fn caller(&self, author: &Author) -> Result<Caller, NotAuthenticated> {
         let Credential::Release(attempt) = author.credential else {
             return self.auth.caller(author, self.log_time);
@@ -223,7 +225,8 @@ impl State {
         }
     }
 
-    /// Whether an id was given out, and has no row any more: it was that of a worker.
+    /// Whether `node` was a worker that the cluster has forgotten: the id was assigned once, but no worker or server
+    /// has it. Removed servers keep their rows.
     pub fn is_forgotten(&self, node: NodeId) -> bool {
         (1..=self.workers.highest().0).contains(&node.0)
             && !self.is_worker(node)

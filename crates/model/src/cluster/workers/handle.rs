@@ -125,8 +125,8 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
     Ok(events)
 }
 
-/// The workers without work that were removed, never started, or were lost for longer than the setting
-/// `forget_after_hours`.
+/// Returns the workers that the cluster may forget at the time `at`. Such a worker has no work left, and was removed,
+/// did not start in time, or has been lost for longer than the setting `forget_after_hours`.
 pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
     let overdue = move |reason, wait: Option<Duration>| {
         let is_due = move |since| wait.is_some_and(|wait| state.has_waited(since, wait, at));

@@ -100,22 +100,24 @@ impl Workers {
         from.take_while(move |(found, ..)| *found == reason).map(|(_, since, node)| (*since, *node))
     }
 
-    pub(crate) fn evolve(&mut self, node: NodeId, now: Option<&Arc<Worker>>, sink: &mut RowSink) {
+    /// Stores a worker, or removes it if `worker` is `None`. Also tracks the highest id that a worker ever had.
+    pub(crate) fn evolve(&mut self, node: NodeId, worker: Option<&Arc<Worker>>, sink: &mut RowSink) {
         if node > self.highest() {
             let before = self.highest.replace(node);
             sink.replace(&Key::new(Table::HighestWorker), before.as_ref(), Some(&node));
         }
-        let before = self.replace(node, now.cloned());
-        sink.replace(&key(node), before.as_ref(), now);
+        let before = self.replace(node, worker.cloned());
+        sink.replace(&key(node), before.as_ref(), worker);
     }
 
-    /// Replaces the record of a worker, at this log time.
+    /// Replaces the node record of a worker. A worker that has just been lost counts as absent from the log time
+    /// `at`.
     pub(crate) fn evolve_record(&mut self, record: NodeRecord, at: Timestamp, sink: &mut RowSink) {
         let node = record.incarnation.node;
         let before = self.get(node).expect("only a known worker changes");
         let absent_since = record.lost.then(|| before.absent_since.unwrap_or(at));
-        let now = Worker { absent_since, record: Some(record), ..*before };
-        self.evolve(node, Some(&Arc::new(now)), sink);
+        let after = Worker { absent_since, record: Some(record), ..*before };
+        self.evolve(node, Some(&Arc::new(after)), sink);
     }
 
     /// Inserts, replaces or removes (`None`) a worker, updates the indexes, and returns the old row.

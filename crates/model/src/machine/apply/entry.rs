@@ -95,11 +95,11 @@ where
         }
     }
 
-    /// Makes a new cluster of the content. Its public events begin after this entry, so this entry records
-    /// none.
+    /// Turns the existing State into that of a new cluster. Each stage sees the changes of the stages before it. The
+    /// new cluster's history begins after this entry, so no public events are recorded.
     fn reset_to_new_cluster(&mut self, new: &NewCluster) {
-        for part in new_cluster::parts(self.state, new) {
-            for event in part(self.state, self.state.log_time, new) {
+        for stage in new_cluster::parts(self.state, new) {
+            for event in stage(self.state, self.state.log_time, new) {
                 self.change_state(&event);
                 self.events.push(event);
             }
@@ -164,7 +164,8 @@ where
         }
     }
 
-    /// Applies and records an event, and then those of the triggers that it fires. It has no other consequences.
+    /// Applies and records an event, followed by the events of the triggers that it fires. It computes no other
+    /// consequences of the event.
     fn apply_and_record(&mut self, event: Event) {
         let triggered = triggers::follow(self.state, &event);
         self.change_state(&event);
@@ -172,7 +173,8 @@ where
         self.apply_triggered(triggered);
     }
 
-    /// Applies the events of triggers. They fire no further triggers, because with a full queue that would never end.
+    /// Applies and records the events of triggers. These events fire no further triggers, because with a full queue
+    /// the chain would never end.
     fn apply_triggered(&mut self, events: Vec<Event>) {
         for event in events {
             self.change_state(&event);
@@ -195,7 +197,8 @@ where
     }
 }
 
-/// The name in the audit log for a change that the cluster proposes itself: a sign-in, or the start by a trigger.
+/// Returns the author to write to the audit log for a command that the cluster has proposed itself. A sign-in is
+/// attributed to the caller who signs in, and a start by a trigger to that trigger. Other commands have no author.
 fn implied_author(command: &Command, response: &CommandOutput) -> Option<Author> {
     match command {
         Command::Auth(AuthCommand::Exchange(exchange)) => {

@@ -74,8 +74,8 @@ where
     }
 }
 
-/// The message of a panic. Replies store it, so a released text of a panic in apply must never change: replicas of two
-/// versions would differ.
+/// Extracts the message of a panic. The message is stored in replies, so the text of a panic in apply must never
+/// change once it is released. Otherwise replicas with different versions would diverge.
 fn message_of(panic: &(dyn Any + Send)) -> String {
     let message =
         panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));

@@ -24,9 +24,9 @@ impl DecodeError {
     }
 }
 
-/// Encodes a value of an enum of forms, such as [`crate::machine::command::StoredCommand`].
+/// Encodes a versioned enum, such as [`crate::machine::command::StoredCommand`].
 pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
-    // Few values are smaller, and growing costs more than encoding.
+    // Few values need less than this, and growing the buffer costs more than the encoding itself.
     let mut bytes = Vec::with_capacity(128);
     encode_into(&mut bytes, value);
     bytes
@@ -119,6 +119,8 @@ pub mod added {
         *value == T::default()
     }
 
+    /// Serializes an added field. Fails in the positional encoding, which is not human-readable, so that the encoder
+    /// falls back to the tagged one. An unset field must be skipped, and is an error here.
     pub fn serialize<T, S>(value: &T, serializer: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize + Default + PartialEq,
@@ -133,6 +135,8 @@ pub mod added {
         value.serialize(serializer)
     }
 
+    /// Deserializes an added field. Only the tagged encoding, which is human-readable, contains it. In the positional
+    /// one it is unset.
     pub fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: Deserialize<'de> + Default,

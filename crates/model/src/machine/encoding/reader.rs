@@ -41,7 +41,7 @@ impl<'de> Reader<'de> {
     /// Reads a value without parts.
     fn scalar<T: Deserialize<'de>>(&mut self) -> Result<T> {
         let mut deserializer = rmp_serde::Deserializer::new(&mut self.rest);
-        // An unknown field is skipped like a scalar, but may have parts.
+        // This also skips unknown fields, which may be nested, so limit the depth.
         deserializer.set_max_depth(DEPTH_MAX / 2);
         T::deserialize(&mut deserializer).map_err(DecodeError::of)
     }
@@ -218,7 +218,8 @@ struct Variant<'a, 'de> {
 }
 
 impl<'a, 'de> Variant<'a, 'de> {
-    /// Returns the reader, or fails unless the variant has content exactly if that `is_expected`.
+    /// Returns the reader for the content of the variant. Fails if the variant has content that is not expected, or
+    /// lacks content that is.
     fn with_content(self, is_expected: bool) -> Result<&'a mut Reader<'de>> {
         if self.has_content != is_expected {
             return Err(DecodeError::of("a variant has another form"));

@@ -122,7 +122,7 @@ impl<'a> KeyReader<'a> {
         self.fixed().map(|[byte]| byte)
     }
 
-    /// Fails if the key is too short.
+    /// Reads the next `N` bytes of the key. Fails if the key is too short.
     pub fn fixed<const N: usize>(&mut self) -> Result<[u8; N], LoadError> {
         let (part, rest) = self.rest.split_first_chunk().ok_or_else(|| LoadError::unknown_key(self.whole))?;
         self.rest = rest;

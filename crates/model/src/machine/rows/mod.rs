@@ -331,8 +331,8 @@ pub trait RowReader {
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<(Bytes, Bytes)>;
 }
 
-/// The first number of a range for which `is_reached` holds, or the end of the range. It has to hold for all
-/// later numbers too. This searches tables whose rows are numbered.
+/// Finds the first row number in `range` for which `is_reached` holds, or returns the end of the range. This is a
+/// binary search, so `is_reached` must hold for all later numbers too.
 pub(crate) fn first_number(
     mut range: Range<u64>,
     is_reached: impl Fn(u64) -> Result<bool, LoadError>,
@@ -402,8 +402,8 @@ pub fn decode_archive_head<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Res
     decode_archive(key, value).map(|(_, head)| head)
 }
 
-/// As [`decode_archive`], for a table with old rows that have no content; `None` for such a row. Its
-/// rows are always positional.
+/// Like [`decode_archive`], but returns `None` for an old row that has only a header and no content. The rows of the
+/// table must all have the positional encoding.
 pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<V>, LoadError> {
     let (ArchiveRow::V1 { index: _, row: () }, row) =
         postcard::take_from_bytes(value).map_err(|e| undecodable(key, e))?;

@@ -170,6 +170,7 @@ impl RowSink {
         self.changes.push(Change { key: key_start..value_start, value: Some(value_start..self.bytes.len()) });
     }
 
+    /// Records the deletion of a row, unless this sink discards its rows.
     fn delete(&mut self, key: &Key) {
         if self.drops_rows {
             return;

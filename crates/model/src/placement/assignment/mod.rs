@@ -120,8 +120,8 @@ impl Assignment {
         Self::default().refreshed(state, me)
     }
 
-    /// Equals [`Self::of`], but shares all unchanged parts with this earlier assignment of the same incarnation.
-    /// Its cost follows the work of the machine, not the size of the cluster.
+    /// Returns the same as [`Self::of`], but shares all unchanged parts with `self`, an earlier assignment of the
+    /// same incarnation. The cost depends on the amount of work on the machine, not on the size of the cluster.
     pub fn refreshed(&self, state: &State, me: Incarnation) -> Self {
         let mut now = self.clone();
         now.refresh_cell(state, me);

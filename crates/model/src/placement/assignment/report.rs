@@ -319,8 +319,8 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
     Ok(Command::FinishTry(Box::new(FinishTry { id, report })))
 }
 
-/// The sender, unless the work is on another node. An instance, a task and a try never change their node, so a
-/// state that lags refuses no honest report.
+/// Rejects a report if its sender `from` is on another node than `holder`, which has the work. Otherwise returns the
+/// sender. Instances, tasks and tries never move to another node, so even a stale State rejects no honest report.
 fn check_sender(from: Incarnation, holder: Option<Incarnation>) -> Result<Incarnation, ForeignReport> {
     match holder.filter(|holder| holder.node != from.node) {
         Some(holder) if mutant!("report-sender-unchecked") => Ok(holder),

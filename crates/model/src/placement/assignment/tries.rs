@@ -72,7 +72,8 @@ pub enum JobInput {
 }
 
 impl AssignedTry {
-    /// Reuses the input of the same try in an earlier assignment.
+    /// Builds the assignment of a running try. `known` comes from an earlier assignment. Its job is reused if it
+    /// belongs to the same try and cannot change while the try runs.
     pub(super) fn refreshed(known: Option<&Arc<Self>>, state: &State, running: &RunningTry<'_>) -> Arc<Self> {
         let RunningTry { id, stop_requested, .. } = *running;
         match known.filter(|known| known.id == id && !known.job.may_change()) {

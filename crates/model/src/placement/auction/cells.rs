@@ -67,7 +67,8 @@ impl Auction {
         }
     }
 
-    /// An auction among the cells of State.
+    /// Creates an auction among the cells of State. It ignores the leader's brake, which withholds work from workers
+    /// while most of them are unreachable.
     pub fn of(state: &State) -> Self {
         let mut auction = Self::default();
         let is_braked = false;
@@ -167,6 +168,7 @@ impl Auction {
         self.instances.insert(guid.clone(), spread);
     }
 
+    /// Counts one instance of an LRP towards its spread over cells and zones, unless its cell takes no work.
     pub fn count_one(&mut self, guid: &ProcessGuid, incarnation: Incarnation) {
         if let Some(cell) = open_cell(&self.cells, incarnation) {
             self.instances.entry(guid.clone()).or_default().add(cell);
@@ -181,7 +183,8 @@ impl Auction {
         }
     }
 
-    /// The instances of the work's LRP on a cell; for a task, all its tasks.
+    /// Counts the work of the same kind on a cell: instances of the same LRP for an instance, and all tasks for a
+    /// task.
     pub(super) fn siblings_on(cell: &Bidder, work: &AuctionWork, spread: Option<&Spread>) -> u32 {
         match work.item {
             Item::Instance { .. } => spread.map_or(0, |spread| spread.on_cell(cell.incarnation.node)),
@@ -195,6 +198,7 @@ impl Auction {
             return false;
         };
         let indexes = self.instances.get(&limit.guid).and_then(|spread| spread.indexes.get(&node));
+        // A copy of the very index that is being placed does not count against the limit.
         let has_copy_of_index = limit.own == Some(node);
         indexes.is_some_and(|indexes| *indexes >= limit.indexes_max + u32::from(has_copy_of_index))
     }
@@ -216,7 +220,8 @@ impl Auction {
         }
     }
 
-    /// Takes a running instance off its open cell, to compare that cell with others. Its ports stay taken.
+    /// Subtracts a running instance from the usage and the spread of its open cell, so that this cell can be compared
+    /// with others as a place for the instance. Its ports stay taken.
     pub(super) fn unassign(&mut self, node: NodeId, guid: &ProcessGuid, work: &AuctionWork) {
         self.change(node, |cell| cell.used.give_back(work.needs));
         if let Some(spread) = self.instances.get_mut(guid) {

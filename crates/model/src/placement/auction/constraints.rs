@@ -75,6 +75,8 @@ impl Constraints {
         Self { pin, ports: bindings.ports.clone(), ..Self::default() }
     }
 
+    /// Returns the constraints on the cell of a task. Their field `since` is the lowest version of a worker that can
+    /// run it.
     pub fn of_task(state: &State, guid: &str, definition: &TaskDefinition) -> Self {
         let TaskDefinition { rootfs, sandbox, action, egress_rules, disk_mb, .. } = definition;
         let mut constraints = Self {

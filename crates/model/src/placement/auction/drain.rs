@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{ids::Incarnation, machine::state::State, processes::lrp::convergence};
 
-/// The place that each instance of a cell would get if its node were drained now. An instance without a place
-/// would stay until another cell has room.
+/// Predicts where each movable instance of a cell would go if its node were drained now. An instance that finds no
+/// other cell would stay until one has room.
 pub fn after_drain(state: &State, cell: Incarnation) -> Vec<AuctionResult> {
     let to_move = convergence::movable_instances(&state.lrps, cell);
     let mut work: Vec<AuctionWork> =

@@ -49,7 +49,7 @@ pub enum Reason {
     PerCell,
 }
 
-/// The verdicts of all cells, in their order.
+/// Rates each cell of the auction as a place for `work`, in the order of the cells.
 pub fn explain(auction: &Auction, work: &AuctionWork) -> Vec<CellRating> {
     let spread = auction.spread(work);
     let verdicts = auction.cells().map(|cell| CellRating {

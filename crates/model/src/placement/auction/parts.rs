@@ -202,8 +202,8 @@ fn unmatched_in<'a>(
 }
 
 impl State {
-    /// For each queue of jobs that no available machine can host: the root request of its first job, and the
-    /// reason.
+    /// Finds the wait queues with jobs that no available machine can host. For each queue, returns the root request
+    /// of the first such job, and the reason.
     pub fn unmatched_parts(&self) -> impl Iterator<Item = (RequestId, String)> {
         self.requests.wait_queues().filter_map(|queue| {
             let first = unmatched_in(self, queue).next()?;

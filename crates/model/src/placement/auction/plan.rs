@@ -214,6 +214,8 @@ impl Auction {
         self.no_cell(Resources, &lacked, &shortage_message(&lacked))
     }
 
+    /// Builds the error for work that found no cell, with a truncated message. The structured cause exists only from
+    /// cluster version 5 on.
     fn no_cell(&self, kind: PlacementErrorKind, lacked: &[Resource], message: &str) -> NoCell {
         let lacking = lacked.iter().map(|resource| resource.name().to_owned()).collect();
         let cause = self.state.allows(versions::V5).then(|| Arc::new(PlacementError::new(kind, lacking)));

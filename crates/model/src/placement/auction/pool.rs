@@ -106,7 +106,8 @@ impl Pool {
     }
 }
 
-/// The part of a rootfs that decides which cells provide it. All images share one pool.
+/// Returns the part of a rootfs that decides which cells provide it. That is the whole name of a preloaded rootfs.
+/// For any other it is the scheme with its colon, so all images share one pool.
 fn kind_of(rootfs: &str) -> &str {
     match rootfs.split_once(':') {
         Some((scheme, _)) if scheme != "preloaded" => &rootfs[..=scheme.len()],

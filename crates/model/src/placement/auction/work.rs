@@ -42,9 +42,11 @@ pub enum Item {
     },
 }
 
-/// Work that waits to be placed: at most `work_max` indices and as many tasks, those that have waited longest
-/// first. Work that found no cell is included if that was before `failed_before`: usually [`AGAIN_AFTER`]
-/// ago, but now if there is a new cell. A held cluster has no work: tasks would fail without a cell.
+/// Returns the work that waits for a cell, oldest first: at most `work_max` indices, and as many tasks.
+///
+/// An index that found no cell is retried if it failed before `failed_before`. That time is usually [`AGAIN_AFTER`]
+/// ago, or the present if there is a new cell. A restored cluster places nothing until its release, because tasks
+/// would fail for lack of a cell.
 pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<AuctionWork> {
     if state.is_held() {
         return vec![];
@@ -107,8 +109,8 @@ impl Auction {
         auction
     }
 
-    /// Work that found no cell and would find one now: at most `work_max` of the `COMPARED_MAX` indices that have
-    /// waited longest.
+    /// Returns at most `work_max` indices that found no cell earlier but would find one now. Checks only the
+    /// `COMPARED_MAX` indices that have waited longest.
     pub fn work_that_fits(&mut self, work_max: usize) -> Vec<AuctionWork> {
         let state = self.state.clone();
         let unplaced = state.lrps.unplaced().take(COMPARED_MAX);

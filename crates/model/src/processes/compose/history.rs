@@ -66,7 +66,8 @@ impl Stack {
         self.releases.get(&number).map(|release| &**release)
     }
 
-    /// The release that was submitted under a lock.
+    /// Returns the release that was submitted under the lock with this ticket. An empty ticket matches nothing,
+    /// because it marks the releases that the cluster has not executed.
     pub fn release_of(&self, ticket: &str) -> Option<&Release> {
         if ticket.is_empty() {
             return None;
@@ -78,7 +79,8 @@ impl Stack {
         self.releases.get_mut(&number).map(Arc::make_mut)
     }
 
-    /// All releases, the oldest first. Those with manifests lack their hosts.
+    /// Returns all releases, oldest first. Where a service has a stored manifest, its entry lacks the hosts, which
+    /// `with_hosts` fills in.
     pub fn entries(&self) -> Vec<&ComposeRelease> {
         let executed_by_clients = self.record().into_iter().flat_map(|record| &record.releases);
         let mut all =
@@ -87,7 +89,7 @@ impl Stack {
         all
     }
 
-    /// A release as clients see it.
+    /// Returns a release as clients see it, with the hosts of each service filled in from its stored manifest.
     pub(super) fn with_hosts(&self, entry: &ComposeRelease) -> ComposeRelease {
         let mut entry = entry.clone();
         for service in entry.services.values_mut() {
@@ -98,7 +100,7 @@ impl Stack {
         entry
     }
 
-    /// Whether `down` has left only its releases.
+    /// Whether `compose down` has removed the stack, so that only its release history is left.
     pub fn is_removed(&self) -> bool {
         let is_empty_record = |record: &ComposeRecord| {
             record.services.is_empty() && record.volumes.is_empty() && record.builds.is_empty()
@@ -106,7 +108,8 @@ impl Stack {
         !self.releases.is_empty() && self.run().is_none() && self.record().is_none_or(is_empty_record)
     }
 
-    /// Stores the manifests that the services have now.
+    /// Stores the current manifest of each service of the stack `name`, and returns the services as a release lists
+    /// them. They refer to their manifests by id, and omit the hosts, which the manifests hold.
     pub(super) fn snapshot_services(
         &mut self,
         state: &State,
@@ -122,7 +125,8 @@ impl Stack {
         services
     }
 
-    /// Gives a release the next number, and returns that. A stack without releases continues `after` a number.
+    /// Appends a release under the next number, and returns that number. In a stack without releases it is `after +
+    /// 1`.
     pub(super) fn append_release(&mut self, mut release: Release, after: u32) -> u32 {
         let number = self.entries().last().map_or(after, |last| last.number).saturating_add(1);
         release.entry.number = number;

@@ -129,7 +129,8 @@ pub(super) fn renew(
     Ok(events)
 }
 
-/// Releases the lock. Changes nothing if the lock is lost, or has passed to a release.
+/// Releases the lock. Changes nothing if the lock is lost, or has passed to a release. If the stack ends up removed,
+/// the oldest removed stacks may be forgotten to make room for it.
 pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event> {
     let stack = state.compose.clone_or_default(name);
     let holds_lock = stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none());

@@ -87,8 +87,8 @@ impl Stack {
         id
     }
 
-    /// Drops the manifests that no release names. Only a plan names uploaded manifests, so call this only when no upload
-    /// or release is in progress.
+    /// Drops the manifests that no release refers to. Call this only when no upload or release is in progress: only
+    /// the plan refers to a newly uploaded manifest, so it would be dropped too.
     pub(super) fn drop_unused_manifests(&mut self) {
         let services = self.releases.values().flat_map(|release| release.entry.services.values());
         let used = BTreeSet::from_iter(services.map(|service| &*service.manifest));

@@ -161,7 +161,7 @@ fn stacks_listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item =
     state
         .compose
         .iter()
-        .filter(move |(_, stack)| stack.record().is_some_and(|it| it.volumes.contains_key(volume)))
+        .filter(move |(_, stack)| stack.record().is_some_and(|record| record.volumes.contains_key(volume)))
 }
 
 /// Takes a deleted volume out of all records, so that none owns a later one of that name.

@@ -140,9 +140,9 @@ impl Project<'_> {
         shown
     }
 
-    /// The result of the last release. For a rollback of cluster version 6, it follows from the `pending` services,
-    /// which differ or are not ready, because no client may be waiting for it. The next write of the record stores this
-    /// result.
+    /// Returns the result of the last release. A direct rollback (cluster version 6) may have no client waiting to
+    /// record its result. So the result is derived from `pending`, the services that differ from the release or are
+    /// not ready. The next write of the record stores it.
     fn result_of(&self, last: &ComposeRelease, pending: &BTreeSet<String>) -> ReleaseResult {
         let is_direct_rollback = last.rollback_to.is_some() && self.stack.release(last.number).is_none();
         let has_failed = |name: &String| self.services.get(name).is_some_and(Service::has_failed);

@@ -63,9 +63,11 @@ pub fn fingerprint(definition: &Definition, health: Option<&Health>) -> String {
 }
 
 impl<'a> Service<'a> {
-    /// The name of the service that an LRP runs, and that service; `None` for another LRP.
+    /// Returns the compose service that an LRP runs, with its name. Returns `None` if the LRP is not a compose
+    /// service.
     pub(super) fn of(state: &'a State, lrp: &'a Arc<DesiredRecord>) -> Option<(String, Self)> {
         let Marker { compose_service, stopped, .. } = marker(lrp)?;
+        // `stopped` is the number of instances before `compose stop`. It is stale once the LRP has instances again.
         let stopped = if lrp.instances() == 0 { stopped } else { None };
         Some((compose_service, Self { state, lrp, stopped }))
     }
@@ -119,7 +121,7 @@ impl<'a> Service<'a> {
 
     pub(super) fn is_ready(&self) -> bool {
         let rollout = self.state.lrps.rollout(self.lrp.guid.as_str());
-        let is_complete = rollout.is_some_and(|it| it.stage == RolloutStage::Complete);
+        let is_complete = rollout.is_some_and(|rollout| rollout.stage == RolloutStage::Complete);
         let status = rollout::status(self.state, self.lrp, self.state.log_time());
         let are_all_updated = status.is_some_and(|status| status.updated >= self.lrp.instances());
         self.lrp.instances() == 0 || (is_complete && are_all_updated)

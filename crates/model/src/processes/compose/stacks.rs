@@ -96,7 +96,8 @@ impl Stacks {
     pub(crate) fn is_rolling_back(&self, attempt: u128) -> bool {
         self.run_of(attempt).is_some_and(|(name, run)| {
             let release = self.get(name).and_then(|stack| stack.release(run.number));
-            run.stage == ReleaseStage::Undoing || release.is_some_and(|it| it.entry.rollback_to.is_some())
+            run.stage == ReleaseStage::Undoing
+                || release.is_some_and(|release| release.entry.rollback_to.is_some())
         })
     }
 

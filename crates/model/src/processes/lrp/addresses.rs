@@ -67,7 +67,7 @@ impl Lrps {
     pub(super) fn has_address(&self, address: u32) -> bool {
         [Presence::Ordinary, Presence::Evacuating]
             .iter()
-            .any(|it| self.indexes.addresses.contains(&(address, *it)))
+            .any(|presence| self.indexes.addresses.contains(&(address, *presence)))
     }
 }
 

@@ -137,6 +137,7 @@ impl RootfsProviders {
         self.schemes.iter().any(|scheme| **scheme == *IMAGE_SCHEME)
     }
 
+    /// Whether a cell can run this rootfs: by name for `preloaded:NAME`, and by its scheme otherwise.
     pub fn provide(&self, rootfs: &str) -> bool {
         match rootfs.split_once(':') {
             Some(("preloaded", name)) => self.preloaded.iter().any(|known| **known == *name),
@@ -163,7 +164,8 @@ pub fn resolve(text: &str, named: impl FnOnce(&str) -> Option<NodeId>) -> Option
     text.parse().ok().map(NodeId).or_else(|| parse_cell_id(text)).or_else(|| named(text))
 }
 
-/// Replaces a machine by some cell id, to validate a manifest without the cluster, which alone knows the names.
+/// Replaces a non-empty machine name with a placeholder cell id. This lets a client validate a manifest offline,
+/// although only the cluster knows the names of its machines.
 pub fn assume_known(cell: &mut String) {
     if !cell.is_empty() {
         *cell = cell_id(NodeId(1));
@@ -228,7 +230,7 @@ pub(super) fn ended(lrps: &Lrps, node: NodeId) -> Vec<LrpEvent> {
     vec![LrpEvent::CellEnded { incarnation: cell.incarnation }]
 }
 
-/// Follows a node that is drained, leaving, or no longer drained.
+/// Updates the cell of a node after the node has changed. The cell evacuates while the node is drained or leaving.
 pub(super) fn follow_node(lrps: &Lrps, node: &NodeRecord) -> Vec<LrpEvent> {
     if mutant!("drained-cell-takes-more") {
         return events_if_changed(lrps, node.incarnation, |cell| cell.evacuating = false);

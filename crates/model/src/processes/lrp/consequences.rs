@@ -25,7 +25,8 @@ struct AffectedPlaces {
     unmatched: BTreeSet<NodeId>,
 }
 
-/// Appends their consequences to the events of a command. `state` does not include the events yet.
+/// Returns the events of a command, followed by the events that result from them. `state` does not include the events
+/// yet.
 pub(super) fn append_to(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
     let mut affected = AffectedPlaces::default();
     for event in &events {
@@ -77,12 +78,15 @@ impl AffectedPlaces {
         }
     }
 
+    /// Marks the index that each system LRP has on this node for reconciliation.
     fn add_node(&mut self, lrps: &Lrps, node: NodeId) {
         for guid in &lrps.indexes.system {
             self.indexes.entry(guid.clone()).or_default().insert(node);
         }
     }
 
+    /// Marks an index for reconciliation if it belongs to a system LRP. The index of such an LRP is the id of its
+    /// node.
     fn add_index(&mut self, lrps: &Lrps, key: &ActualKey) {
         if lrps.is_system(&key.guid) {
             self.indexes.entry(key.guid.clone()).or_default().insert(NodeId(key.index.into()));
@@ -104,7 +108,8 @@ impl AffectedPlaces {
     }
 }
 
-/// Moves the instances that a node no longer matches, as a drain would. Pinned and stateful ones stay.
+/// Evacuates the instances on a node whose selector the node's labels do not match, as a drain would. Pinned and
+/// stateful instances stay.
 pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };
@@ -114,7 +119,8 @@ pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: Node
         let matches_selector = state.matches(node, program.definition.selector());
         if !matches_selector && !instance::is_at_home(state, record.key, record.actual) {
             sometimes!("an instance leaves a cell whose labels have changed");
-            // This stands in for a random number. It is new, because the evacuation raises the tag.
+            // No random number is at hand, so derive one from the tag. Each evacuation raises the tag, so the
+            // number does not repeat.
             let draw = tag.epoch.wrapping_add(tag.index.into());
             convergence::evacuate(draft, record.key, draw);
         }

@@ -51,7 +51,7 @@ pub enum ConvergenceStep {
     Update(rollout::RolloutStep),
 }
 
-/// The steps that are due, most urgent first.
+/// Returns the steps that are due, most urgent first. Steps of updates are returned only if no urgent step is due.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
     let nothing_is_urgent = urgent_steps(state, at).next().is_none();
     let update_steps = if nothing_is_urgent { Some(rollout::steps::due(state, at)) } else { None };
@@ -71,6 +71,8 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
     [crashed, restart::next_due(lrps), rollout::steps::next_due(state, at)].into_iter().flatten().min()
 }
 
+/// Returns a `Replace` step for each record whose cell is gone, unless its instance still counts, as a pinned one on
+/// an unreachable cell does.
 fn replacement_steps(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let gone = lrps.indexes.closed.iter().filter(move |cell| is_gone(lrps, **cell));
     let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
@@ -177,8 +179,8 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
     draft.into_events()
 }
 
-/// Replaces a record whose cell is lost, and keeps it as stranded if its instance may return. If it was the
-/// old copy of an update, the index may return to the good version.
+/// Replaces a record whose cell is lost, and keeps it as stranded if its instance may return. If the record was the
+/// old copy that served during an update, the index may go back to the last good version.
 pub(super) fn replace_lost(
     state: &State,
     draft: &mut LrpDraft,
@@ -194,8 +196,8 @@ pub(super) fn replace_lost(
     }
 }
 
-/// Calls `unassign`, which takes an index from its cell. If the index runs only once and has done so, marks its
-/// next record with `has_run`, so that it does not run again.
+/// Calls `unassign`, which takes an index from its cell. If the index may run only once and has already run, sets
+/// `has_run` in its next record, so that it does not run again.
 fn preserving_has_run(draft: &mut LrpDraft, key: &ActualKey, unassign: impl FnOnce(&mut LrpDraft)) {
     let finished = draft.actual(key, Presence::Ordinary).filter(|actual| {
         let Restarts { count_max, has_run, .. } = Restarts::of(actual);

@@ -64,7 +64,8 @@ impl Restarts {
     }
 }
 
-/// The crashes in a row, including one at `at`.
+/// Returns the number of consecutive crashes after another crash at the time `at`. The count restarts at 1 if the
+/// instance has run for longer than `FORGOTTEN_AFTER`.
 pub fn count_after(crashed: &ActualRecord, at: Timestamp) -> u32 {
     if mutant!("crash-forgotten-by-any-run") && crashed.is_running() {
         return 1;
@@ -102,7 +103,7 @@ pub fn wait(count: u32) -> Option<Duration> {
     }
 }
 
-/// `None` if the record has not crashed, or crashed too often.
+/// Returns when a crashed index restarts. Returns `None` if it has not crashed, or has no restarts left.
 pub fn restart_at(actual: &ActualRecord) -> Option<Timestamp> {
     if actual.phase != InstancePhase::Crashed {
         return None;

@@ -145,7 +145,7 @@ impl MutableFields {
         Self { instances: if is_system { 0 } else { 1 }, ..Self::default() }
     }
 
-    /// The part after a change.
+    /// Returns a copy with the values that `update` sets. All other fields stay as they are.
     pub(super) fn updated(&self, update: &Update) -> Self {
         let Self { instances, routes, annotation, host_ranks, has_route_options, dropped_fields } = self;
         Self {

@@ -57,7 +57,8 @@ impl DesiredRecord {
         self.definition.everywhere.is_some()
     }
 
-    /// Whether an index with these records is desired.
+    /// Whether an index is desired. `group` holds its records. The indexes of a system LRP are node ids, so such an
+    /// index is desired if it has an ordinary record that is not being retired.
     pub(super) fn wants(&self, index: u32, group: Option<&Group>) -> bool {
         if !self.is_system() {
             return index < self.instances();

@@ -56,7 +56,8 @@ impl Domains {
         due.map(|(_, name)| name).take(EXPIRED_PER_ENTRY_MAX)
     }
 
-    /// Returns the earlier value, in the form of [`Self::get`].
+    /// Marks a domain as fresh until the time `until`, or for ever if that is `None`. Returns the previous `until`,
+    /// if the domain had an entry.
     pub(super) fn set(&mut self, domain: &Arc<str>, until: Option<Timestamp>) -> Option<Option<Timestamp>> {
         let before = self.remove(domain);
         if let Some(until) = until {

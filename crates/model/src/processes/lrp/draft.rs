@@ -91,7 +91,8 @@ impl LrpDraft {
         }
     }
 
-    /// Creates the ordinary record of an index, which waits for a cell.
+    /// Creates the ordinary record of an index, which waits for a cell. `before` is the record that it replaces, if
+    /// any. `draw` is a random number for the new tag.
     pub(super) fn create(&mut self, key: &ActualKey, before: Option<&ActualRecord>, draw: u128) {
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
         let version = rollout::next_version(&self.lrps, desired, before);
@@ -99,7 +100,8 @@ impl LrpDraft {
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose);
         let mut actual = unclaimed_record(&definition, version, self.at, tag);
-        // The crash count restarts. The reason stays, so that no deployment mistakes the next start for a recovery.
+        // The new record has a crash count of 0, but keeps the crash reason. Otherwise a deployment could mistake
+        // the next start for a recovery.
         if let Some(crashed) = before
             && crashed.phase == InstancePhase::Crashed
             && crashed.version == version
@@ -114,8 +116,8 @@ impl LrpDraft {
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
     }
 
-    /// Keeps a running instance in an evacuating record. Its tag begins at 1, because the record has a
-    /// history.
+    /// Copies a running instance into the evacuating record of its index. The counter of the new tag starts at 1
+    /// instead of 0, because the instance is not new.
     pub(super) fn keep_evacuating(
         &mut self,
         key: &ActualKey,
@@ -129,7 +131,8 @@ impl LrpDraft {
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Evacuating, actual });
     }
 
-    /// Makes a running instance the ordinary record of its index again. Its tag begins at 1 too.
+    /// Makes a running instance the ordinary record of its index again. The counter of the new tag starts at 1
+    /// instead of 0, because the instance is not new.
     pub(super) fn reinstate(&mut self, key: &ActualKey, running: &ActualRecord, draw: u128) {
         self.remove(key, Presence::Ordinary);
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };

@@ -99,6 +99,7 @@ impl DiegoFields {
         fields
     }
 
+    /// Returns why a field that was sent to Diego's API was not stored.
     fn why_dropped(self, field: &str) -> Reason {
         match field {
             "max_pids" if !self.has_image => Reason::NoContainer,
@@ -110,7 +111,8 @@ impl DiegoFields {
     }
 }
 
-/// The field that an LRP has from Diego's API, and would lose to a manifest.
+/// Returns the field that an LRP would lose if a manifest replaced its definition, with the reason. Only Diego's API
+/// can set that field.
 pub fn lost_to_manifest(state: &State, guid: &str) -> Option<(&'static str, Reason)> {
     let is_silent = |kind: &ActionKind| matches!(kind, ActionKind::Run(run) if run.suppress_log_output);
     let has_silent_action =

@@ -93,7 +93,7 @@ pub fn lacking(state: &State, desired: &DesiredRecord) -> Vec<(Protection, BTree
     missing
 }
 
-/// `None` unless it is healthy and has a process.
+/// Returns the network details of an instance, or `None` unless it is healthy and has a process.
 fn net_of(actual: &ActualRecord) -> Option<&NetInfo> {
     match &actual.phase {
         InstancePhase::Running { net, .. } if !net.is_idle => Some(net),
@@ -102,7 +102,7 @@ fn net_of(actual: &ActualRecord) -> Option<&NetInfo> {
 }
 
 impl Exposure {
-    /// Its name for programs, and its meaning for people.
+    /// Returns a machine-readable name for this exposure, and an explanation for users.
     pub fn describe(&self) -> (&'static str, &'static str) {
         match self {
             Self::MappedPorts(_) => ("mapped_port", "everybody can call it at a port of its node, in clear"),

@@ -183,7 +183,8 @@ fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<Modif
     Ok(draft.into_events())
 }
 
-/// Retires every index from `first` on. No record is created, because none is desired, so `draw` can be 0.
+/// Retires every index from `first` on. None of them is desired, so no record is created, and `stop` gets 0 in place
+/// of a random number.
 fn retire_from(draft: &mut LrpDraft, first: ActualKey) {
     for (key, _) in draft.lrps.clone().stranded_of(&first.guid).filter(|(key, _)| key.index >= first.index) {
         stranded::forget(draft, key);
@@ -196,7 +197,8 @@ fn retire_from(draft: &mut LrpDraft, first: ActualKey) {
     }
 }
 
-/// Stops the ordinary instance of an index. An evacuating one ends when the next one runs.
+/// Stops the ordinary instance of an index, and gives up a stranded one. An evacuating instance stays until the next
+/// ordinary one runs.
 fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> LrpDecision {
     if state.lrps.group(key).is_none() {
         return Err(Rejection::NoSuchIndex { guid: key.guid.clone(), index: key.index });

@@ -149,8 +149,8 @@ impl Indexes {
         }
     }
 
-    /// Updates `closed` after a change of an incarnation's records, or of `cell`, the current cell of its
-    /// node.
+    /// Updates `closed`, the set of incarnations that still have records but take no work. Call it when the records
+    /// of `incarnation` change, or `cell`, the current cell of its node.
     pub(super) fn note_cell(&mut self, incarnation: Incarnation, cell: Option<&Arc<Cell>>) {
         let is_open = cell.is_some_and(|cell| cell.incarnation == incarnation && cell.is_available());
         if !is_open && self.used.contains_key(&incarnation) {

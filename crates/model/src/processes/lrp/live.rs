@@ -88,14 +88,15 @@ impl Lrps {
         self.desired.range::<_, str>((from, Bound::Unbounded)).map(|(_, desired)| desired)
     }
 
-    /// As [`Lrps::desired_after`], but only those of which an ordinary instance does not run.
+    /// Like [`Lrps::desired_after`], but returns only the LRPs with an ordinary instance that is not running.
     pub fn down_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<DesiredRecord>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let guids = self.indexes.down.range::<_, str>((from, Bound::Unbounded));
         guids.filter_map(|(guid, _)| self.desired.get(guid))
     }
 
-    /// The sites whose instances all count as running, although some have exited.
+    /// Returns the LRPs that visitors can reach and that look healthy, although an instance is idle. An idle instance
+    /// has exited with status 0 and is not restarted, but still counts as running.
     pub fn idle_sites(&self) -> impl Iterator<Item = &Arc<DesiredRecord>> {
         let guids = BTreeSet::from_iter(self.indexes.idle.iter().map(|key| &key.guid));
         let not_down = guids.into_iter().filter(|guid| !self.indexes.down.contains_key(*guid));
@@ -216,12 +217,12 @@ impl Lrps {
         self.cell_of(incarnation).is_some_and(|cell| !cell.silent) || self.is_away(incarnation)
     }
 
-    /// Whether the instance of a record still counts, so that only its cell can end it. A pinned one also
-    /// counts while its cell is silent, because no other cell could take its place.
+    /// Whether the instance of a record is presumed to exist on its cell, so that only the cell can end it. A pinned
+    /// instance counts even while its cell is unreachable, because no other cell could run it.
     pub(super) fn is_hosted(&self, actual: &ActualRecord) -> bool {
         let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
         mutant!("pinned-replaced", return self.is_present(cell));
-        let outlasts_silence = actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence());
+        let outlasts_silence = actual.bindings.as_ref().is_some_and(|bindings| bindings.outlasts_silence());
         self.is_present(cell) || (outlasts_silence && self.cell_of(cell).is_some())
     }
 

@@ -65,9 +65,14 @@ impl Peer {
 impl Sandbox {
     /// Each network, with the further names that the LRP has there.
     pub fn networks(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
-        let first = self.network.iter().map(|it| (&*it.name, it.names.iter().map(|name| &**name).collect()));
+        let first = self
+            .network
+            .iter()
+            .map(|network| (&*network.name, network.names.iter().map(|name| &**name).collect()));
         let further = self.extras.iter().flat_map(|extras| &extras.networks);
-        first.chain(further.map(|it| (&*it.name, it.names.iter().map(|name| &**name).collect())))
+        first.chain(
+            further.map(|network| (&*network.name, network.names.iter().map(|name| &**name).collect())),
+        )
     }
 
     fn lists_instances(&self) -> bool {
@@ -80,8 +85,8 @@ fn instance_name(key: &ActualKey) -> String {
     format!("{}-{}", key.guid.as_str().to_ascii_lowercase(), u64::from(key.index) + 1)
 }
 
-/// The default host name of an instance with an address. The first index keeps the name of its LRP where data may
-/// depend on it, as that of RabbitMQ does.
+/// Returns the default host name of an instance with an address, which is usually its instance name. Index 0 uses the
+/// guid of its LRP instead if it may have data, because data can depend on the host name, as RabbitMQ's does.
 pub fn hostname(key: &ActualKey, sandbox: &Sandbox) -> String {
     let may_have_data = !sandbox.lists_instances()
         || sandbox.volumes.iter().any(|mount| !mount.read_only)
@@ -167,6 +172,7 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
     members
 }
 
+/// Maps each host name in a network to the peers of all LRPs with that name. `peers_of` returns the peers of one LRP.
 fn by_name(lrps: &Lrps, network: &str, peers_of: impl Fn(&ProcessGuid) -> Vec<Peer>) -> Members {
     let mut members = Members::new();
     for desired in desired_in(lrps, network) {
@@ -225,7 +231,8 @@ fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer
         .collect()
 }
 
-/// The stranded instances of an LRP that has no other. One whose address was given away is a peer without it.
+/// Returns the stranded instances of an LRP as peers, if no other instance serves. If the address of such an instance
+/// has been reassigned, its peer has no `host`.
 fn last_resorts<'a>(lrps: &'a Lrps, network: &'a str, guid: &'a ProcessGuid) -> impl Iterator<Item = Peer> {
     lrps.last_resorts(guid).filter_map(move |(key, actual)| {
         let is_chosen = true;

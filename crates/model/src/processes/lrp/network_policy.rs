@@ -56,7 +56,8 @@ pub fn project_of<'a>(state: &'a State, guid: &str) -> &'a str {
     state.auth.policy().projects.owner(&ObjectKind::Lrp.named(guid)).unwrap_or(NO_PROJECT)
 }
 
-/// The stricter of the settings of a project and of the cluster, without its endpoints.
+/// Returns the network policy of a project. Where the cluster has a setting too, the stricter one applies.
+/// `own_endpoints` is left empty.
 pub fn scope(state: &State, project: &str) -> ScopePolicy {
     let project = state.auth.policy().projects.get(project);
     let mapped_ports = project.map(|project| project.mapped_ports).unwrap_or_default();
@@ -87,7 +88,8 @@ pub fn can_filter(state: &State, node: NodeId) -> bool {
     state.allows_on(node, versions::V7) && network.is_none_or(|network| !network.uses_slirp)
 }
 
-/// Whether no launcher is left that calls a tunnel port without TLS.
+/// Whether tunnel ports may refuse connections without TLS. That is safe from cluster version 7 on, once no instance
+/// or node is left that makes such connections.
 pub fn refuses_plain_tunnels(state: &State) -> bool {
     mutant!("plain-tunnels-refused-early", return state.allows(versions::V7));
     state.allows(versions::V7)

@@ -27,7 +27,7 @@ pub struct Publish {
 pub struct InvalidPublish;
 
 impl Publish {
-    /// Whether one cell cannot listen for both.
+    /// Whether two published ports conflict, so that one cell cannot listen on both.
     pub fn collides_with(&self, other: &Self) -> bool {
         let specific = |publish: &Self| publish.address.filter(|address| !address.is_unspecified());
         let addresses_overlap = match (specific(self), specific(other)) {

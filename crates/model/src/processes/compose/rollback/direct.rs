@@ -104,6 +104,8 @@ impl Planner<'_> {
     }
 }
 
+/// Returns a service with no instances and no hosts. A rollback uses this for a service that its target release
+/// lacks.
 fn stopped(running: &ReleasedService) -> ReleasedService {
     let mut stopped = running.clone();
     stopped.instances = Some(0);

@@ -44,6 +44,7 @@ struct Planner<'a> {
 }
 
 impl Project<'_> {
+    /// Plans a rollback to each successful release in `shown`.
     pub(super) fn rollback_plans(&self, shown: &ComposeProject) -> Vec<RollbackPlan> {
         let is_direct = false;
         let planner = Planner::new(self, shown, is_direct);
@@ -189,7 +190,7 @@ impl<'a> Planner<'a> {
         release.services.iter().filter(differs).map(|(name, _)| name.clone()).collect()
     }
 
-    /// What a service has run in a release, or why that cannot run again.
+    /// Returns the definition that the service `name` had in a release, or the reason why it cannot run again.
     fn runnable_definition(&self, name: &str, wanted: &ReleasedService) -> Result<&'a Definition, String> {
         let Project { state, stack, .. } = self.project;
         let definition = match stack.manifest(&wanted.manifest) {
@@ -238,8 +239,9 @@ impl<'a> Planner<'a> {
         found.ok_or_else(|| format!("{name}: its manifest is no longer kept"))
     }
 
-    /// The first of these hosts that the stack's project may not use. A member of the project may have written the
-    /// record, and the caller of a rollback may have more rights.
+    /// Returns the first host in `json`, a value of `routes.hosts`, that the stack's project may not use. Without
+    /// this check, a member of the project could write any host into the record, and a caller with more rights would
+    /// apply it in a rollback.
     fn forbidden_host(&self, json: &str) -> Option<String> {
         let projects = &self.project.state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Domain.named(&**self.project.name))?;

@@ -251,7 +251,8 @@ impl Stack {
         }
     }
 
-    /// Ends the running release, if there is one, or begins its undo.
+    /// Fails the running release, if there is one. An atomic release that fails while deploying begins its undo,
+    /// unless another command has overtaken it. Any other release ends.
     pub(super) fn fail(&mut self, state: &State, name: &str, failure: &ReleaseFailure) {
         let Some(run) = self.run().cloned() else { return };
         let is_atomic = self.release(run.number).is_some_and(|release| release.is_atomic);
@@ -328,8 +329,9 @@ impl Stack {
     }
 }
 
-/// The services that a release has changed. A new version number counts, as after a restart for a new secret. It does not
-/// count after a failure, because a failed update that has gone back changes the number too.
+/// Returns the services that a release has changed compared with `before`. A service with only a new version number
+/// counts too, as after a restart for a new secret. After a failed release the numbers are ignored, because an update
+/// that was rolled back changes them too.
 fn changed_services(entry: &ComposeRelease, before: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
     let mut changed = entry.differences(before);
     if entry.failure.is_some() {
@@ -344,6 +346,8 @@ fn changed_services(entry: &ComposeRelease, before: &BTreeMap<String, ReleasedSe
 }
 
 impl Run {
+    /// Moves the release to another stage. The current attempt loses its claim, so that it cannot continue the old
+    /// stage.
     fn enter(&mut self, stage: ReleaseStage) {
         self.stage = stage;
         mutant!("cancelled-attempt-continues", return);

@@ -60,8 +60,10 @@ impl Progress {
 }
 
 impl Run {
+    /// Returns the name of the service with this LRP, among the planned services and those that ran before the
+    /// release.
     fn service_of_lrp(&self, guid: &str) -> Option<String> {
-        let deployed = self.before.iter().map(|(name, it)| (name, &it.process_guid));
+        let deployed = self.before.iter().map(|(name, service)| (name, &service.process_guid));
         let mut all = self.plan.steps.iter().map(|step| (&step.service, &step.guid)).chain(deployed);
         all.find(|(_, other)| *other == guid).map(|(name, _)| name.clone())
     }

@@ -92,15 +92,15 @@ struct Changes<'a> {
     index: u64,
 }
 
-/// The names of an LRP in lower case: those in `routes.names`, or else its guid. An LRP with an empty list
-/// has no name. Other values belong to other routers, and do not count.
+/// Returns the names of an LRP in lower case: those in `routes.names`, or else its guid. An empty list gives it no
+/// name. A value that is not a list of names is meant for another router, and is ignored.
 pub fn names_of(desired: &DesiredRecord) -> BTreeSet<Arc<str>> {
     let lower = |name: &str| Arc::from(name.to_ascii_lowercase());
     match desired.changeable.routes.get(NAMES).and_then(|value| names_in(value)) {
         Some(names) => names.iter().filter(|name| !name.is_empty()).map(|name| lower(name)).collect(),
         None => {
             let guid = Arc::<str>::from(desired.guid.clone());
-            // Usually the table and the state share the text.
+            // Most guids are in lower case already, so share the string instead of copying it.
             let is_lower = !guid.bytes().any(|byte| byte.is_ascii_uppercase());
             BTreeSet::from([if is_lower { guid } else { lower(&guid) }])
         }
@@ -134,7 +134,7 @@ pub(crate) fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
     reachable(actual)
 }
 
-/// The stranded instances of an LRP that callers may use, because it has no other.
+/// Returns the reachable stranded instances of an LRP, but only if it has no other instance that serves.
 pub(crate) fn last_resorts<'a>(
     lrps: &'a Lrps,
     guid: &'a ProcessGuid,
@@ -207,8 +207,8 @@ impl Endpoints {
 }
 
 impl Changes<'_> {
-    /// Follows a change of an LRP: its names, and the number of its instances. Changes of the instances
-    /// themselves come afterwards.
+    /// Updates the lists after the names or the instance count of an LRP have changed. The caller applies the changes
+    /// of individual instances afterwards.
     fn update_lrp(
         &mut self,
         guid: &ProcessGuid,
@@ -231,6 +231,7 @@ impl Changes<'_> {
         let new_count = count(now);
         // Skip system LRPs: their records change along with their count, so `follow` updates them anyway.
         if old_count != new_count && !self.lrps.is_system(guid) {
+            // Only the indexes from the lower count on have become desired, or stopped being so.
             let lrps = self.lrps;
             let from = ActualKey::new(guid, old_count.min(new_count));
             for (key, _) in lrps.groups_from(from) {
@@ -239,6 +240,7 @@ impl Changes<'_> {
         }
     }
 
+    /// Adds an LRP and its instances to the list `name`, and creates the list if it does not exist.
     fn add_to_list(&mut self, name: &Arc<str>, guid: &ProcessGuid) {
         let empty = || List { name: name.clone(), index: 0, lrps: 0 };
         self.table.lists.entry(name.clone()).or_insert_with(empty).lrps += 1;
@@ -266,15 +268,16 @@ impl Changes<'_> {
         }
     }
 
-    /// Puts an instance on the lists of its LRP, or takes it off.
+    /// Puts an instance on the lists of its LRP, or takes it off. Skips an index with a stranded instance, which
+    /// `update_stranded` handles.
     fn update_instance(&mut self, key: &ActualKey) {
         if self.lrps.stranded(key).is_none() {
             self.set_under_all_names(key, listed(self.lrps, key).as_ref());
         }
     }
 
-    /// Updates the lists for the indexes with a stranded instance, which depend on all other instances of
-    /// their LRP.
+    /// Updates the entries of the indexes that have a stranded instance. Such an instance is listed only while no
+    /// other instance of the LRP serves.
     fn update_stranded(&mut self, guid: &ProcessGuid) {
         let lrps = self.lrps;
         let mut resorts: BTreeMap<_, _> = last_resorts(lrps, guid).collect();

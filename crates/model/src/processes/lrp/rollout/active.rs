@@ -103,7 +103,7 @@ impl<'a> ActiveRollout<'a> {
         actual.is_some_and(|actual| version_to_prepare(self.state, key, actual).is_some())
     }
 
-    /// Why the update waits, if it waits only for a cell that prepares it.
+    /// Returns a message if the update waits only for the cell of the next outdated index to get the new image.
     fn awaited_preparation(&self) -> Option<String> {
         if self.moving().next().is_some() || self.rollout.waits_since.is_some() {
             return None;
@@ -132,7 +132,8 @@ impl<'a> ActiveRollout<'a> {
         }
     }
 
-    /// Whether the good version starts again after a loss. See [`records::restore_lost_copy`].
+    /// Whether the update has lost an old copy with its cell, and an instance of the good version is still starting
+    /// or waiting for a cell. See [`records::restore_lost_copy`].
     fn awaits_good_copy(&self) -> bool {
         let mut unhealthy = self.outdated().take_while(|(availability, _)| *availability != Availability::Up);
         self.rollout.has_lost_copy
@@ -152,9 +153,9 @@ impl<'a> ActiveRollout<'a> {
         good.into_iter().flat_map(|good| self.progress.outdated_except(good)).map(|index| self.key(index))
     }
 
-    /// The number of outdated indexes that have nothing to lose, so that `at_once` does not limit them; at
-    /// most [`STEPS_MAX`]. An index that has only lost its cell waits for its turn: its version is good, and
-    /// the wanted one may be worse.
+    /// Counts the outdated indexes that may be replaced regardless of `at_once`, up to [`STEPS_MAX`]. An index that
+    /// is stuck always counts. An index that is merely down, for example after losing its cell, does not count if
+    /// there is a good version other than the wanted one, because the wanted one may be worse.
     fn unavailable_outdated_count(&self) -> usize {
         let Rollout { wanted, good, .. } = self.rollout;
         let is_target_safe = good.is_none_or(|good| good == *wanted);
@@ -216,8 +217,8 @@ impl<'a> ActiveRollout<'a> {
         }
     }
 
-    /// For indexes that have not been healthy for long enough: the times at which they became healthy, oldest
-    /// first.
+    /// Returns the time at which each index became healthy, oldest first, for the indexes that have not yet been
+    /// healthy for `healthy_for`.
     fn unsettled_since(&self) -> impl Iterator<Item = Timestamp> {
         let from = self.at.before(self.rollout.rules.healthy_for());
         let since = self.progress.healthy.range((from, 0)..).map(|(since, _)| *since);
@@ -313,7 +314,8 @@ impl<'a> ActiveRollout<'a> {
         }
     }
 
-    /// Whether a copy of an abandoned version is left beside the canaries.
+    /// Whether the indexes other than the canaries are still returning to the good version from the version of an
+    /// abandoned update.
     fn is_restoring(&self) -> bool {
         let is_leaving = |replacement| {
             matches!(replacement, ReplacementState::Retargeted { .. } | ReplacementState::Renewing)
@@ -332,8 +334,8 @@ impl<'a> ActiveRollout<'a> {
         self.progress.healthy.len() + self.moving().filter(|(replacement, _)| replacement.is_wanted()).count()
     }
 
-    /// Whether an index may keep this version for now. Before a promotion, all indexes except the canaries
-    /// have the good one.
+    /// Whether an index may keep this version for now. The wanted version is always fine. While canaries are tested,
+    /// so is the good version, or any version if there is no good one.
     fn may_keep_version(&self, version: u32) -> bool {
         let Rollout { stage, wanted, good, .. } = self.rollout;
         let suits_non_canary = *stage == RolloutStage::Canaries && good.is_none_or(|good| good == version);

@@ -56,6 +56,7 @@ impl Change<'_> {
     /// for an automatic rollback. A user's update has none, even if the same version has failed before.
     pub(super) fn begin(&mut self, to: u32, update: &Update, failure: Option<RolloutFailure>) {
         let has_canaries = self.rollout.rules.canaries > 0 && self.needs_canaries(to);
+        // A return to the good version restores its hosts too, unless the caller makes changes of its own.
         match self.take_good_hosts(to) {
             Some(restored) if *update == Update::default() => self.redefine(to, &restored),
             _ => self.redefine(to, update),
@@ -104,16 +105,16 @@ impl Change<'_> {
         }
     }
 
-    /// Whether canaries have to test a version: it was never complete, and differs from the present one. So a
-    /// restart needs no promotion.
+    /// Whether canaries have to test a version: no update to it has ever completed, and its program differs from the
+    /// present one. A restart has the same program, so it needs no promotion.
     fn needs_canaries(&self, version: u32) -> bool {
         let present = self.rollout.good.unwrap_or(self.rollout.wanted);
         let differs = self.program(present) != self.program(version);
         differs && self.stored(version).is_some_and(|stored| !stored.was_complete)
     }
 
-    /// Gives the LRP the definition of a stored version, and changes the rest of it. Readers learn of it only
-    /// if anything differs.
+    /// Gives the LRP the definition of the stored version `to`, and applies `update` to its other fields. Records an
+    /// event only if something changes.
     pub(super) fn redefine(&mut self, to: u32, update: &Update) {
         let Some(before) = self.draft.lrps.desired(self.guid.as_str()).cloned() else { return };
         let definition = self.stored(to).map_or(&before.definition, |stored| &stored.definition).clone();
@@ -169,7 +170,8 @@ impl Change<'_> {
         self.report(wanted, UpdateStep::Complete);
     }
 
-    /// Returns to the good version, or leaves all instances as they are.
+    /// Fails the update. Rolls back to the good version if the rules say so and it is not the wanted one. Otherwise
+    /// halts the update, and leaves all instances as they are.
     pub(super) fn fail(&mut self, reason: &Arc<str>, cause: Option<UpdateFailure>) {
         let wanted = self.rollout.wanted;
         let reverts = self.rollout.rules.on_failure == OnFailure::Revert;
@@ -205,7 +207,7 @@ impl Change<'_> {
         self.save();
     }
 
-    /// The moving indexes whose state `accepts` returns true for.
+    /// Returns the indexes that are being replaced, and for whose state `accepts` returns true.
     fn moving(&self, accepts: impl Fn(ReplacementState) -> bool) -> Vec<ActualKey> {
         let Some(progress) = self.draft.lrps.indexes.updates.get(self.guid) else { return Vec::new() };
         let accepted = progress.moving.iter().filter(|(replacement, _)| accepts(*replacement));

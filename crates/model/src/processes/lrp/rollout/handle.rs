@@ -162,9 +162,11 @@ pub(in crate::processes::lrp) fn revert(
     Ok(draft.into_events())
 }
 
-/// Returns the version to which a revert goes by default. During an update and after a failure that is the
-/// good version, even if it is the wanted one already, so an owner need not know whether the LRP has returned
-/// by itself. Otherwise it is the last complete version before the present one that differs from it.
+/// Returns the version to which a revert goes by default.
+///
+/// During an update and after a failure, this is the good version, even if that is already the wanted one. So a user
+/// need not know whether the LRP has rolled back by itself. Otherwise it is the latest earlier version that was
+/// complete and has another program than the present one.
 pub(crate) fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
     let is_active_or_failed = rollout.is_active() || rollout.failed.is_some();
     if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_active_or_failed) {
