@@ -147,10 +147,10 @@ impl IndexValues {
 
 pub(crate) const LENGTH_CLASSES: u8 = 19;
 
-/// The duration of a request, in powers of four: those of class `n` took less than 4ⁿ seconds.
+/// Returns the duration class of a request. A request of class `n` took less than 4ⁿ seconds.
 ///
-/// To find the requests that ended after a moment, each class is read back to its duration before that
-/// moment. That is at most a few times as many rows as needed, whether requests take milliseconds or months.
+/// A search for the requests that ended after some moment scans each class only back to 4ⁿ seconds before that
+/// moment. So it reads at most a few times as many rows as needed, whether requests take milliseconds or months.
 pub(crate) fn length_class(created_at: Timestamp, finished_at: Timestamp) -> u8 {
     let secs = finished_at.since(created_at).as_secs();
     let bits = u64::BITS - secs.leading_zeros();

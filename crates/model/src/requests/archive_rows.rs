@@ -77,7 +77,8 @@ impl FinishedJob {
         Self { state: job.state(), try_no: job.try_no, mark: job.mark }
     }
 
-    /// Its state, also if it counts as complete so that later steps run.
+    /// Returns the state in which the job really ended. A failed or stopped job may be stored as complete with a
+    /// mark, so that later steps run.
     pub fn real_state(&self) -> JobState {
         match self.mark {
             Some(Mark::Failed) => JobState::Failed,
@@ -179,7 +180,8 @@ pub(super) fn write_created(live: &LiveRequest, sink: &mut RowSink) {
     }
 }
 
-/// Writes the data that a retry of this request needs, and the parts that Spin Cycle does not have.
+/// Archives the policy and the control state of a request, which Spin Cycle does not have. Unless the request is
+/// complete, also archives its job data, which a retry needs.
 fn write_policy_and_job_data(live: &LiveRequest, state: RequestState, sink: &mut RowSink) {
     if live.policy.row().is_some() || live.control.row().is_some() {
         let row = FinishedTermsRow { policy: live.policy.clone(), control: live.control.clone() };

@@ -58,7 +58,8 @@ fn may_have_adopted(state: &State, host: Incarnation, tries: u32) -> bool {
     host.boot > 1 && surviving.count() >= tries as usize
 }
 
-/// Each delegated try has one live child, and each child has such a try.
+/// Checks that the delegated tries of a request match its live children one to one. For a child, also checks that its
+/// parent is live, and that a stop of the parent has reached it.
 fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), String> {
     let delegated =
         live.chain().places().filter(|job| matches!(live.job_at(*job).phase, JobPhase::Delegated { .. }));
@@ -143,8 +144,8 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// A job has a host only while it runs on a current incarnation, or waits on one that may start it, or waits
-/// for an adoption.
+/// Checks that each job with a host may have one. A waiting job needs a host that may start it, or whose successor
+/// may adopt it. A running job needs a current incarnation, unless it has a grace period.
 fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
     for (of, host) in &live.hosts {
         let HostOf::Job(job) = *of else { continue };

@@ -184,8 +184,8 @@ impl Indexes {
         }
     }
 
-    /// The requests that wait for an owner, if `is_offered` accepts their job types. It is called once for
-    /// all requests with the same types.
+    /// Returns the requests without an owner whose job types `is_offered` accepts. The index groups requests by their
+    /// job types, so this calls `is_offered` once for each group, and skips a rejected group as a whole.
     pub(super) fn unowned_with<'a>(
         &'a self,
         is_offered: impl Fn(&[Arc<str>]) -> bool + 'a,
@@ -367,7 +367,7 @@ fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, e
 }
 
 impl LiveRequest {
-    /// The trigger that has started this root, or the request that it retries.
+    /// Returns the trigger that started this request, or the request that it retries. A child request has none.
     pub(crate) fn trigger(&self) -> Option<&Arc<str>> {
         if self.policy.parent.is_some() {
             return None;

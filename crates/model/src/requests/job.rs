@@ -28,6 +28,7 @@ pub enum JobState {
 }
 
 impl JobState {
+    /// Returns the number of this state in Spin Cycle's API.
     pub fn number(self) -> u8 {
         match self {
             Self::Unknown => 0,
@@ -199,7 +200,7 @@ impl Job {
         }
     }
 
-    /// As callers see it.
+    /// Returns the state of the job as the API reports it.
     pub fn state(&self) -> JobState {
         match self.phase {
             JobPhase::Pending => JobState::Pending,
@@ -233,8 +234,8 @@ impl Job {
         self.phase = next;
     }
 
-    /// Resets it to the beginning of its sequence, except for the numbers of its tries, their output and its
-    /// data.
+    /// Makes the job pending again for a retry of its sequence, with all its own retries renewed. It keeps its try
+    /// number, the size of its output, and its data.
     pub(super) fn reset(&mut self, parents_left: u32) {
         let is_idle = !self.phase.runs() && !matches!(self.phase, JobPhase::Awaiting { .. });
         assert!(is_idle, "a running job was reset");

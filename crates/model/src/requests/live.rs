@@ -62,7 +62,7 @@ impl LiveRequests {
         self.by_id.values().map(|live| &**live)
     }
 
-    /// By id.
+    /// Returns the requests that an incarnation owns, ordered by id.
     pub fn owned_by(&self, owner: Incarnation) -> impl Iterator<Item = &LiveRequest> {
         let from = (owner, FIRST_REQUEST);
         self.indexes
@@ -81,7 +81,7 @@ impl LiveRequests {
             .filter_map(|(_, id)| self.get(id))
     }
 
-    /// By id.
+    /// Returns the live requests in a state, ordered by id.
     pub fn in_state(&self, state: RequestState) -> impl Iterator<Item = &LiveRequest> {
         let from = (state, FIRST_REQUEST);
         self.indexes

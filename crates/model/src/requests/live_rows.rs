@@ -29,8 +29,8 @@ impl LiveRequests {
         }
     }
 
-    /// Writes the rows of these requests that differ from an earlier state. So an entry that ends a thousand
-    /// parents of a job writes the row of that job once.
+    /// Writes the rows of the `changed` requests that differ from `before`. Comparing states writes each row only
+    /// once, even if an entry changes it often, as when a thousand parents of one job end.
     pub(crate) fn write_changes(&self, before: &Self, changed: &BTreeSet<RequestId>, sink: &mut RowSink) {
         for request in changed {
             match (before.get(request), self.get(request)) {

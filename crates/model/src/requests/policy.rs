@@ -154,7 +154,8 @@ impl RequestPolicy {
         (!self.is_empty()).then_some(self)
     }
 
-    /// The time limit in its spec. With `finally`, that is the limit of the child with all other steps.
+    /// Returns the timeout that the spec gives the request. With `finally`, it is stored on the group of all other
+    /// steps.
     pub fn request_timeout(&self) -> Option<&Wait> {
         match &self.frame {
             Some(frame) if frame.shape == FrameShape::Guarded => frame.steps[0].timeout.as_ref(),
@@ -278,7 +279,8 @@ impl RetryOf {
 }
 
 impl LiveRequest {
-    /// When the request times out; `None` if it has no timeout, or its time does not run now.
+    /// Returns when the request times out. Time without an owner does not count. Returns `None` if the request has no
+    /// timeout or no owner, or is being stopped.
     pub fn deadline(&self) -> Option<Timestamp> {
         let timeout = self.policy.timeout.as_ref()?.duration();
         let is_counting = self.progress.owner.is_some() && self.progress.stopped_at.is_none();
@@ -372,7 +374,7 @@ impl JobData {
         self.maps.iter().map(|map| json::size(map)).sum()
     }
 
-    /// Checks that no job of a chain would have more than a job may have, and that every job exists.
+    /// Checks that each job with data exists in `chain`, and has at most `JOB_DATA_BYTES_MAX` bytes of it.
     pub fn check(&self, chain: &ValidChain) -> Result<(), InvalidTerms> {
         for (place, map) in self.iter() {
             let spec = chain.jobs().get(place.at()).ok_or(InvalidTerms::Place)?;

@@ -46,6 +46,7 @@ impl RequestState {
     pub const ALL: [Self; 6] =
         [Self::Pending, Self::Running, Self::Complete, Self::Failed, Self::Stopped, Self::Suspended];
 
+    /// Returns the number of this state in Spin Cycle's API.
     pub fn number(self) -> u8 {
         match self {
             Self::Pending => 1,
@@ -293,8 +294,8 @@ impl LiveRequest {
         self.chain().places().filter(|place| self.job_at(*place).is_startable() && self.may_launch(*place))
     }
 
-    /// Whether neither a parent, nor a failing sequence around it, nor the limit of its expansions keeps a
-    /// job from starting.
+    /// Whether a job may start: all its parents are complete, the limit of parallel expansions admits it, and no
+    /// sequence around it is failing.
     pub(super) fn may_launch(&self, job: JobPlace) -> bool {
         let is_next = self.job_at(job).is_reached() && self.is_admitted(job);
         mutant!("failing-sequence-starts", return is_next);
@@ -327,7 +328,8 @@ impl LiveRequest {
         }
     }
 
-    /// Whether a user's stop ended it, and neither a failure nor its timeout.
+    /// Whether the request ends as stopped, rather than failed: it was stopped, has not timed out, and has no failed
+    /// job.
     fn ends_stopped(&self) -> bool {
         let is_stopped = self.progress.stopped_at.is_some();
         let in_time = self.control.timed_out_at.is_none();

@@ -86,7 +86,7 @@ impl Sandbox {
         self.extras = if extras.is_empty() { None } else { Some(Arc::new(extras.clone())) };
     }
 
-    /// The version that the cluster and a worker need for its further fields.
+    /// Returns the lowest version of the cluster and of a worker that knows all fields that are set in `extras`.
     pub(crate) fn since(&self) -> u32 {
         if self.extras.is_none() {
             return versions::FIRST;
@@ -130,7 +130,7 @@ impl Sandbox {
     }
 }
 
-/// `None` unless exactly one of `text` and valid `base64` is set.
+/// Returns the content of a file, or `None` unless exactly one of `text` and `base64` is set, and is valid.
 pub(super) fn content_of(file: &wire::File) -> Option<Vec<u8>> {
     match (&file.text, &file.base64) {
         (Some(text), None) => Some(text.clone().into_bytes()),
@@ -139,7 +139,8 @@ pub(super) fn content_of(file: &wire::File) -> Option<Vec<u8>> {
     }
 }
 
-/// `None` unless it is left out, or an octal number of at most `0777`.
+/// Returns the permission bits of a file, or the default if `mode` is empty. Returns `None` if `mode` is not an octal
+/// number up to `0777`.
 pub(super) fn mode_of(file: &wire::File) -> Option<u32> {
     match file.mode.as_str() {
         "" => Some(FILE_MODE),

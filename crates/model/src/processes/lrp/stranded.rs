@@ -29,7 +29,7 @@ impl Lrps {
         self.stranded.get(key)
     }
 
-    /// Ordered by index.
+    /// Returns the stranded instances of an LRP, ordered by index.
     pub(super) fn stranded_of(
         &self,
         guid: &ProcessGuid,
@@ -37,14 +37,14 @@ impl Lrps {
         self.stranded.range(ActualKey::new(guid, 0)..=ActualKey::new(guid, u32::MAX))
     }
 
-    /// Those of all incarnations of a node.
+    /// Returns the stranded instances on any incarnation of a node.
     pub(crate) fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = KeyedRecord<'_>> {
         let from = self.indexes.stranded.range((node, ActualKey::new(&ProcessGuid::lowest(), 0))..);
         let keys = from.take_while(move |(on, _)| *on == node);
         keys.map(|(_, key)| KeyedRecord { key, presence: Presence::Ordinary, actual: &self.stranded[key] })
     }
 
-    /// The stranded instances of an LRP, unless another one serves.
+    /// Returns the stranded instances of an LRP, or nothing if the LRP has another instance that serves.
     pub fn last_resorts(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Arc<ActualRecord>)> {
         let mut records = self.groups_of(guid).flat_map(|(_, group)| group.records());
         let mut are_needed =

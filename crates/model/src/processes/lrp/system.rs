@@ -62,8 +62,8 @@ pub(super) fn reconcile_nodes(
     }
 }
 
-/// Reconciles all cells for a new LRP or selector. A new LRP counts the records of an earlier one with its guid,
-/// which may still be stopping.
+/// Reconciles a system LRP on all nodes, after it was created or its selector has changed. First corrects its
+/// instance count, because an earlier LRP with the same guid may have left records that are still stopping.
 pub(super) fn reconcile_all_nodes(state: &State, draft: &mut LrpDraft, guid: &ProcessGuid) {
     let Some(desired) = draft.lrps.desired(guid.as_str()).cloned() else { return };
     let indexes: Vec<u32> = draft.lrps.desired_groups(&desired).map(|(key, _)| key.index).collect();
@@ -75,8 +75,8 @@ pub(super) fn reconcile_all_nodes(state: &State, draft: &mut LrpDraft, guid: &Pr
     reconcile_nodes(state, draft, guid, nodes.into_iter());
 }
 
-/// Whether the cell of an index needs its instance. A drained cell keeps one that it has, until convergence stops
-/// it. A silent cell keeps only a proxy.
+/// Whether a system LRP should have an instance at `key`, whose index is the id of a node. A drained cell gets no new
+/// instance, but keeps an existing one until convergence stops it. An unreachable cell keeps only an ingress proxy.
 fn needs_instance(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &ActualKey) -> bool {
     let node = NodeId(key.index.into());
     let has_proxy = || {
@@ -92,7 +92,8 @@ fn needs_instance(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key:
     state.matches(node, desired.definition.selector()) && (!cell.evacuating || has_instance())
 }
 
-/// Gives a drained cell the index of its stranded proxy back. The caller reinstates the instance.
+/// Creates the index of a stranded ingress proxy again on a drained cell, if the proxy has the current version and
+/// the node still matches its selector. The caller then reinstates the instance.
 pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey, stranded: &ActualRecord) {
     let Some(desired) = draft.lrps.desired(key.guid.as_str()).cloned() else { return };
     let node = NodeId(key.index.into());

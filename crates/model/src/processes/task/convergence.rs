@@ -69,7 +69,7 @@ pub fn next_due(state: &State) -> Option<Timestamp> {
         .min()
 }
 
-/// The tasks that have been in an index for `age`.
+/// Returns the tasks in `set` whose timestamp is at least `age` old at the time `at`, oldest first.
 fn due<'a>(
     state: &'a State,
     set: &'a OrdSet<(Timestamp, Guid)>,
@@ -80,7 +80,7 @@ fn due<'a>(
     due.filter_map(|(_, guid)| state.tasks.get(guid.as_str()).cloned())
 }
 
-/// Ends all running tasks, whose cells belong to another cluster.
+/// Fails all running tasks when State becomes that of a new cluster, because their cells belong to the old one.
 pub(crate) fn fail_running(state: &State, at: Timestamp) -> Vec<TaskEvent> {
     let mut draft = TaskDraft::new(state, at);
     let running = state.tasks.iter().filter(|task| matches!(task.phase, TaskPhase::Running { .. }));

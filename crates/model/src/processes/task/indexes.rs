@@ -55,7 +55,7 @@ impl Indexes {
         self.by_cell.range(from..).take_while(move |(on, _)| *on == cell).map(|(_, guid)| guid)
     }
 
-    /// The sets that hold a task, and the time under which they do.
+    /// Returns the time-ordered indexes that list a task in its current phase, each with the timestamp of its entry.
     fn time_indexes_of(&mut self, task: &Task) -> Vec<(&mut OrdSet<(Timestamp, Guid)>, Timestamp)> {
         match &task.phase {
             TaskPhase::Pending => vec![(&mut self.pending, task.created_at)],

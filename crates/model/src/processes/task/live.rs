@@ -115,8 +115,9 @@ impl Task {
         }
     }
 
-    /// Identifies this run of the task, as the guid of an instance does. A later task may have the same guid.
-    /// Guardians keep this number while their nodes change their program, so it must never change.
+    /// Returns an id for this run of the task, like the guid of an instance. It includes the creation time, because a
+    /// later task may have the same guid. Guardians keep the id across upgrades of the binary, so the formula must
+    /// never change.
     pub fn instance_guid(&self) -> u128 {
         let mut bytes = self.created_at.0.to_be_bytes().to_vec();
         bytes.extend_from_slice(self.guid.as_str().as_bytes());
@@ -183,7 +184,7 @@ impl Tasks {
         self.by_guid.ptr_eq(&before.by_guid)
     }
 
-    /// Returns the nodes whose running tasks differ, and possibly others. A node may come several times.
+    /// Returns the nodes whose running tasks have changed since `before`. It may include other nodes, and duplicates.
     pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let tasks =
             diff(&before.by_guid, &self.by_guid).flat_map(|(_, then, now)| then.into_iter().chain(now));
@@ -224,8 +225,8 @@ impl Tasks {
         cells.take_while(move |cell| cell.node == node)
     }
 
-    /// Updates `ended_cells` after an event about a cell or the restart of its node. `lrps` includes the
-    /// event.
+    /// Updates `ended_cells`, the incarnations that have running tasks although their cell has ended, after an event
+    /// about a cell or the restart of its node. `lrps` already includes the event.
     pub(crate) fn follow(&mut self, lrps: &Lrps, event: &LrpEvent) {
         let node = match event {
             LrpEvent::CellChanged(cell) => cell.incarnation.node,

@@ -208,7 +208,8 @@ fn describe_first_user(users: &Users) -> Option<String> {
         .or_else(|| users.requests.first().map(|id| format!("request {id}")))
 }
 
-/// Refuses work that no cell could ever run because of its pins.
+/// Rejects work that no cell could ever run: its cell or one of its volumes is missing, or they are on different
+/// nodes.
 pub(crate) fn require(state: &State, bindings: Option<&Bindings>) -> Result<(), Rejection> {
     let Some(bindings) = bindings else { return Ok(()) };
     if let Some(node) = bindings.cell.filter(|node| state.record(*node).is_none() || state.is_gone(*node)) {

@@ -21,7 +21,7 @@ use crate::{
 /// The longest name of an LRP whose instances have volumes. The rest of a volume's name is for the two numbers.
 pub const OWNER_BYTES_MAX: usize = 96;
 
-/// The index that a volume is named after.
+/// Returns the index that owns a volume with a name of the form `GUID.INDEX.NUMBER`, or `None` for any other name.
 pub fn owner(name: &str) -> Option<ActualKey> {
     let (guid, numbers) = name.split_once('.')?;
     let (index, number) = numbers.split_once('.')?;
@@ -86,7 +86,7 @@ fn has_single_instance(state: &State, key: &ActualKey) -> bool {
     state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1)
 }
 
-/// Whether an instance is on its [`home`].
+/// Whether an instance runs on its [`home`], the node that its index stays on because its own volume is there.
 pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let Some(instance) = actual.instance() else { return false };
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
@@ -110,7 +110,8 @@ pub fn subpath(path: &str) -> String {
     path.trim_matches('/').replace('%', "%25").replace('-', "%2d").replace('/', "-")
 }
 
-/// Finds the volume of a running instance among those of its cell. That of an evacuating copy may be detached.
+/// Finds the volume that a running instance uses among `of_cell`, the volumes of its cell. Prefers an attached
+/// volume, and then the newest one, because the volume of an evacuating copy may be detached already.
 pub fn in_use<'a>(
     of_cell: impl Iterator<Item = (&'a VolumeName, &'a Volume)>,
     key: &ActualKey,
@@ -120,7 +121,8 @@ pub fn in_use<'a>(
     of_index.max_by_key(|(_, volume)| (volume.is_attached, volume.revision))
 }
 
-/// The definition as a cell runs it: each kept path is a directory or a file in the volume.
+/// Returns the definition that a cell runs for an instance with its own `volume`. Each path that the instance keeps
+/// becomes a writable mount of a subpath of that volume.
 pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> {
     let mut mounted = definition.clone();
     let mut extras = definition.sandbox.to_extras();

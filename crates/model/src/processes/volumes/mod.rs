@@ -158,7 +158,7 @@ impl Volumes {
         sink.replace(&key(name), before.as_ref(), now.as_ref());
     }
 
-    /// Returns the volume before.
+    /// Stores or removes a volume, updates the index by node, and returns the previous record.
     fn set(&mut self, name: &VolumeName, now: Option<Volume>) -> Option<Volume> {
         let before = self.by_name.remove(name);
         for node in before.iter().flat_map(Volume::nodes) {
@@ -204,7 +204,8 @@ pub fn pin(volumes: &Volumes, bindings: &Bindings) -> Result<Option<NodeId>, Rej
     Ok(pinned)
 }
 
-/// The users of a volume. Reads the work on its cell, pending tasks and active updates.
+/// Returns everything that uses a volume: the work on its cell, the LRPs and pending tasks that mount it, and the LRP
+/// whose index has it attached as its own volume.
 pub fn users(state: &State, name: &VolumeName) -> Users {
     let mut users = placed_users(state, name);
     users.lrps.extend(state.lrps.mounting(name).cloned());

@@ -149,7 +149,7 @@ impl Transfer {
 }
 
 impl Volume {
-    /// Whether nothing may start with it now.
+    /// Whether a transfer blocks the volume, so that no work that mounts it may start.
     pub fn is_held(&self) -> bool {
         self.transfer.is_some_and(|transfer| match transfer.kind {
             TransferKind::LiveExport => false,
@@ -158,7 +158,8 @@ impl Volume {
         })
     }
 
-    /// Makes the record outlast the failure of the import that has added it.
+    /// Keeps this volume even if the import that is creating it fails. A failed `Create` transfer removes the record,
+    /// so this turns it into a `Recover` transfer.
     pub(super) fn made_permanent(mut self) -> Self {
         if let Some(transfer) = &mut self.transfer
             && let TransferKind::Create { to } = transfer.kind

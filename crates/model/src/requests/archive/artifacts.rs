@@ -155,7 +155,8 @@ impl Search<'_> {
 }
 
 impl Visit {
-    /// Whether the artifacts of a job count. In the original of a retry, only those of the kept jobs do.
+    /// Whether to list the artifacts of a job. When this visits the request that a retry continues, only the jobs
+    /// that the retry has kept are listed.
     fn includes(&self, frame: &Frame, job: JobPlace) -> bool {
         self.kept_by.as_ref().is_none_or(|(retry, kept)| {
             if retry.item(job) == frame.item(job) {
@@ -166,8 +167,9 @@ impl Visit {
         })
     }
 
-    /// Returns the visit for one try of a job, with the name parts that it adds. `superseded_try` is the number of
-    /// the try, unless it is the last one.
+    /// Returns the visit for one try of a job, with a longer prefix and suffix for the names of its artifacts. A
+    /// called request adds the name of its step, an item of a list adds a label, and a superseded try adds `.tryN`.
+    /// `superseded_try` is `None` for the last try.
     fn for_try(&self, frame: &Frame, job: JobPlace, superseded_try: Option<TryNo>) -> Self {
         let mut prefix = self.prefix.clone();
         let mut suffix = self.suffix.clone();

@@ -55,7 +55,8 @@ pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extr
     Ok(Extras { policy, control, decisions: decisions_by_member.concat(), retried_by: retried_by(rows, id)? })
 }
 
-/// The newest retries of a finished request, by id. An id begins with the time of creation.
+/// Returns the ids of the newest retries of a finished request, in ascending order. An id begins with the time of
+/// creation, so the last keys are the newest.
 fn retried_by(rows: &dyn RowReader, id: RequestId) -> Result<Vec<RequestId>, LoadError> {
     let prefix = retries_key(id);
     let retry = |(key, _): &(Bytes, Bytes)| {

@@ -46,7 +46,8 @@ pub(super) fn members(rows: &dyn RowReader, root: RequestId) -> Result<Vec<Reque
     Ok([root].into_iter().chain(descendants(rows, root)?.into_iter().map(|child| child.id)).collect())
 }
 
-/// The member of a family whose chain has a job, if any has.
+/// Returns the request whose chain would contain `job`: `root` or one of its descendants. Does not check that the job
+/// exists.
 pub fn holder(rows: &dyn RowReader, root: RequestId, job: JobId) -> Result<RequestId, LoadError> {
     let prefix = finished_key(Table::Child, root);
     // The key of a child ends with its first job, so this finds the last child that begins at or before `job`.
@@ -71,8 +72,8 @@ impl<'a> EarlierChildren<'a> {
         Self { rows, found: BTreeMap::new(), retried: Some(retried), oldest: None, is_incomplete: false }
     }
 
-    /// Returns the child that last ran for a job. Reads ever older requests of the chain of retries until one
-    /// has it.
+    /// Returns the child request that last ran for a job. Follows the chain of retries back to ever older requests,
+    /// until one of them has a child for the job.
     pub fn get(&mut self, job: JobPlace) -> Result<Option<ArchivedRequest>, LoadError> {
         while !self.found.contains_key(&job)
             && let Some(retried) = self.retried.take()
@@ -118,8 +119,8 @@ pub enum ChildRetryError {
     Load(#[from] LoadError),
 }
 
-/// Continues the child that ran for a job in the request that `live` retries. `None` if `built` has to run from its
-/// beginning.
+/// Plans the child request `built` as a retry of the child that ran for `job` in the request that `live` retries.
+/// Returns `None` if `built` has to run from its beginning.
 pub fn retry_of_child(
     rows: &dyn RowReader,
     (live, job): (&LiveRequest, JobPlace),

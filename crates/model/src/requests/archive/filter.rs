@@ -38,7 +38,7 @@ impl Filter {
         self.until.map_or(Some(ArchiveCursor::FIRST), ArchiveCursor::before)
     }
 
-    /// Whether it matches a live request at or after its first place.
+    /// Whether a live root request matches the filter. The caller checks the request's position in the list.
     pub(super) fn matches_live(&self, live: &LiveRequest) -> bool {
         let created = &live.created;
         live.policy.parent.is_none()
@@ -112,7 +112,8 @@ impl<'a> Indexes<'a> {
         SortedList::Index(Box::new(self.list(index)))
     }
 
-    /// Requests with an arg: those in its index, and those with more args than index rows.
+    /// Lists the requests that may have this arg. Only the first args of a request are indexed, so all requests with
+    /// further args are included as possible false positives. So are the matches of a hashed arg.
     fn with_arg(self, name: &str, value: &str) -> SortedList<'a> {
         let term = ArgTerm::of(name, value);
         let list = |term: &ArgTerm| self.list(Index::Arg(term));
@@ -124,8 +125,9 @@ impl<'a> Indexes<'a> {
         SortedList::Any(lists.into_iter().map(|list| SortedList::Index(Box::new(list))).collect())
     }
 
-    /// Requests that ended after a moment. Requests are indexed by duration class, so the scan of each class can stop
-    /// at those that were created its longest duration before that moment.
+    /// Lists the requests that ended after `moment`. Each duration class has an index by creation time. A request
+    /// that was created more than the longest duration of its class before `moment` has ended earlier, so the scan
+    /// stops there.
     fn ended_after(self, moment: Timestamp) -> SortedList<'a> {
         let of_class = |class: u8| {
             let longest = Duration::from_secs(4_u64.pow(class.into()));

@@ -104,7 +104,7 @@ pub fn find(
     Ok(FindResult { requests, rest: None })
 }
 
-/// A whole page, without a limit of rows.
+/// Returns a full page of the requests that match `filter`, however many rows it has to read.
 pub fn requests(
     state: &State,
     rows: &dyn RowReader,
@@ -133,6 +133,8 @@ struct FinishedMatches<'a> {
 }
 
 impl<'a> FinishedMatches<'a> {
+    /// Returns the next finished request that matches the filter, or `None` at the end. If the budget of rows runs
+    /// out first, returns `Unread` with the place at which to continue.
     fn read_next(&mut self) -> Result<Option<ListEntry<'a>>, LoadError> {
         let Some(list) = &mut self.list else { return Ok(None) };
         while let Some(from) = self.from {

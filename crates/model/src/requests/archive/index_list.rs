@@ -42,7 +42,7 @@ struct Row {
 }
 
 impl<'a> IndexList<'a> {
-    /// The requests of an index with these fingerprints.
+    /// Creates a list of the requests whose index keys start with `prefix`, and whose fingerprints match `wanted`.
     pub(super) fn new(rows: &'a dyn RowReader, prefix: Key, wanted: &'a WantedFingerprint) -> Self {
         let end = prefix.clone().end();
         Self {
@@ -163,7 +163,8 @@ impl PageSizer {
         self.skipped += rows.saturating_sub(1);
     }
 
-    /// The size of the next page.
+    /// Returns the number of rows for the next page, and resets the counters. Pages grow while each call skips fewer
+    /// rows than a new scan would cost, and shrink otherwise.
     fn next_page(&mut self) -> usize {
         let is_sequential = self.skipped <= ROWS_OF_A_SCAN * self.calls;
         let rows = if is_sequential { self.page_rows * 4 } else { self.page_rows / 4 };

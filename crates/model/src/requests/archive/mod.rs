@@ -194,7 +194,7 @@ fn summary(id: RequestId, row: FinishedRow) -> RequestSummary {
     }
 }
 
-/// Decodes a log as one of `request`, even if a child of it ran the job.
+/// Decodes the log of a try. It is attributed to `request`, even if a child request ran the job.
 fn job_log(request: RequestId, key: &[u8], value: &[u8]) -> Result<JobLog, LoadError> {
     let (job, try_no) = try_of_key(key)?;
     let (_, row): (u64, JobLogRow) = rows::decode_archive(key, value)?;

@@ -91,10 +91,12 @@ impl ArchiveCursor {
         newest_first(prefix.clone(), self.created_at.0).fixed(&self.id.0)
     }
 
-    /// The place at the end of an index key. Fails if the key is too short.
+    /// Decodes the cursor from the end of an index key. Fails if the key is too short.
     pub(super) fn of_key(key: &[u8]) -> Result<Self, LoadError> {
+        // Start one byte early, because `KeyReader` skips the first byte as that of the table.
         let at = key.len().checked_sub(KEY_BYTES + 1).ok_or_else(|| LoadError::unknown_key(key))?;
         let mut parts = KeyReader::new(&key[at..]);
+        // The key holds the inverted time, so that newer requests sort first.
         let created_at = Timestamp(!parts.u64()?);
         Ok(Self::of(created_at, RequestId(parts.fixed()?)))
     }

@@ -36,8 +36,8 @@ pub(super) enum SortedList<'a> {
 }
 
 impl SortedList<'_> {
-    /// The first request at or after a place, as far as one page of rows of each index shows. Places only
-    /// move forward from call to call.
+    /// Seeks the first request at or after `from`. Reads at most one page of each index, so the result may only be a
+    /// lower bound. `from` must not move backwards between calls.
     pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
         match self {
             Self::Index(list) => list.seek(from),
@@ -72,7 +72,8 @@ fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
     })
 }
 
-/// Searches each list once, from the place that the lists before it have reached.
+/// Seeks in an intersection. Seeks each list once, from the furthest place that the lists before it have reached. The
+/// result is a candidate only if all lists contain it, and otherwise a lower bound for the next call.
 fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let mut common = Candidate { place: from, is_certain: true };
     // The number of consecutive lists that contain `common`.

@@ -97,6 +97,8 @@ pub fn superseded_by(
     Ok(None)
 }
 
+/// Returns the args that say what a request acts on, which are all except those that name a revision, such as
+/// `git_commit`.
 fn target(args: &[RequestArg]) -> JsonMap {
     let mut args = RequestArg::by_name(args);
     args.retain(|name, _| !is_revision(name));

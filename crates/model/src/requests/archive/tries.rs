@@ -66,8 +66,8 @@ pub fn last_node_by_job(
     Ok(results(rows, id)?.into_iter().map(|(job, _, row)| (job, row.node)).collect())
 }
 
-/// The node that ran an ended try, and the request with its job: `root`, or a child of it. `None` if the node was
-/// not recorded.
+/// Returns the node that ran an ended try, and the request that contains its job, which is `root` or a descendant.
+/// Returns `None` if the node was not recorded.
 pub fn origin_of_try(
     rows: &dyn RowReader,
     root: RequestId,

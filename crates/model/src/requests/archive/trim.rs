@@ -150,8 +150,8 @@ fn remove_logs(request: RequestId, logs: &[TrimmedLog], sink: &mut RowSink) {
     }
 }
 
-/// The oldest requests beyond the limits in the settings, as many as one command may remove; `None` if there
-/// are none.
+/// Returns a command that removes the oldest finished requests that exceed the limits in the settings, or `None` if
+/// there are none. One command removes only a bounded number.
 pub fn trim_requests(
     state: &State,
     rows: &dyn RowReader,

@@ -19,14 +19,15 @@ pub(super) fn check_sequences(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> R
     if valid { Ok(()) } else { Err(InvalidChain::Sequences) }
 }
 
-/// Checks that the only way into a sequence is its first job, and the only way out its last, which leads to
-/// the enclosing sequence. So later jobs wait for all of it, and a reset affects nothing that began outside.
+/// Checks that a sequence is entered only through its first job, and left only through its last job, into the
+/// enclosing sequence. This ensures that later jobs wait for the whole sequence, and that resetting it affects no job
+/// outside.
 pub(super) fn check_ways_in_and_out(
     jobs: &[JobSpec],
     sequences: &[SequenceSpec],
 ) -> Result<(), InvalidChain> {
     let parent = |sequence: SequencePlace| sequences[sequence.at()].parent;
-    // The sequence from which other jobs lead to a job.
+    // The sequence that the predecessors of a job must be in: the enclosing one for a first job, or else its own.
     let entered_from = |place: JobPlace| {
         let sequence = jobs[place.at()].sequence;
         if sequences[sequence.at()].begin == place { parent(sequence) } else { Some(sequence) }

@@ -53,7 +53,8 @@ impl SequenceTree {
         &self.members[self.starts[from]..self.starts[to]]
     }
 
-    /// Whether a sequence is another, or encloses it.
+    /// Whether `outer` is `inner`, or encloses it. Sequences are numbered so that each forms a range with all that it
+    /// encloses.
     pub(crate) fn encloses(&self, outer: SequencePlace, inner: SequencePlace) -> bool {
         let (from, to) = self.numbers[outer.at()];
         let (inner_number, _) = self.numbers[inner.at()];

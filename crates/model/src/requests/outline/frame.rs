@@ -89,7 +89,8 @@ impl<'a> OutlineFrame<'a> {
         }
     }
 
-    /// The first job of the group around the step that begins with a job.
+    /// Returns the first job of the group that contains the step which begins at `first`. The group is the list of
+    /// which the step is an element, or else the enclosing sequence.
     pub(super) fn enclosing_group(&self, first: JobPlace) -> Option<JobPlace> {
         let innermost = self.chain.job(first).sequence;
         let sequence = self.chain.sequence(innermost);
@@ -126,15 +127,16 @@ impl<'a> OutlineFrame<'a> {
         self.groups.push(group);
     }
 
-    /// Returns the name stem of the outer pair of `noop`s around a sequence, that of the inner pair, and the
-    /// two inner jobs. `None` if the sequence has no such pairs.
+    /// Recognizes the two nested pairs of `noop`s around a sequence from `first` to `last`. Returns the name stems of
+    /// the outer and the inner pair, and the jobs of the inner pair. Returns `None` if there are no such pairs.
     fn wrapper_noops(&self, first: JobPlace, last: JobPlace) -> Option<(&'a str, &'a str, [JobPlace; 2])> {
         let [second] = self.chain.job(first).successors[..] else { return None };
         let third = self.before[last.at()]?;
         Some((self.name_stem(first, last)?, self.name_stem(second, third)?, [second, third]))
     }
 
-    /// Finds the four jobs around the elements of a list, if this is the second of them.
+    /// Records a list as a group, if `second` is the inner `noop` that precedes its elements. The builder wraps the
+    /// elements in two pairs of `noop`s. The first of the four then stands for the group, and the others are hidden.
     fn find_list(&mut self, second: JobPlace) {
         let Some((places, group)) = self.list_wrappers(second) else { return };
         let [first, ..] = places;
@@ -192,7 +194,7 @@ impl<'a> OutlineFrame<'a> {
         if self.chain.sequence(sequence).begin == first { self.lasts[sequence.at()] } else { first }
     }
 
-    /// The common part of the names of two jobs that the builder adds before and behind others; `None` for
+    /// Returns `NAME` if the two jobs are the `noop`s `NAME_begin` and `NAME_end`, which the builder puts around
     /// other jobs.
     fn name_stem(&self, before: JobPlace, behind: JobPlace) -> Option<&'a str> {
         let before = self.chain.job(before);

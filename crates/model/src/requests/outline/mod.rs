@@ -125,7 +125,8 @@ fn in_spec_order(chain: &ValidChain) -> Vec<JobPlace> {
     if chain.places().all(is_ordered) { chain.places().collect() } else { chain.in_order() }
 }
 
-/// The args that may tell an element from others, by its first job.
+/// Returns the args that may distinguish an element of a list from the others. They come from the label of its first
+/// job, or else from the args of that job.
 fn element_args(first: &JobSpec) -> Cow<'_, JsonMap> {
     match Label::of(first) {
         Some(Label::Element(args)) => Cow::Owned(args),

@@ -82,7 +82,8 @@ impl NodeRecord {
 }
 
 impl LiveRequest {
-    /// How long the try of a job may run after its host has ended, or has lost its lease.
+    /// Returns how long the try of a job may keep running after its host has ended, or has lost its lease. It is zero
+    /// unless the guardian of the host keeps steps alive. For an idempotent step it is zero by default.
     pub fn grace(&self, job: JobPlace) -> Duration {
         let survives = self.host(job).is_some_and(|host| host.survives);
         let mut step = if survives { self.step(job) } else { None };
@@ -94,7 +95,8 @@ impl LiveRequest {
 }
 
 impl State {
-    /// Whether an incarnation has to report its guardian; `None` if the cluster takes no such report from it.
+    /// Returns whether an incarnation must report its guardian, may do so, or has done so. Returns `None` if the
+    /// cluster accepts no such report from it.
     pub fn adoption(&self, me: Incarnation) -> Option<Adoption> {
         let record = self.record(me.node).filter(|record| record.incarnation == me && !record.lost)?;
         match record.guardian {
@@ -237,7 +239,8 @@ fn expire(state: &State, at: Timestamp, DetachedWork { host, mut grace }: Detach
     draft.into_events().into_iter().map(Event::Workflow).collect()
 }
 
-/// After an adoption: ends the work that is left over, and starts the jobs that have waited.
+/// Returns the events that follow an adoption on `node`: they end the work that was not adopted, and start the jobs
+/// that have waited.
 pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
     let mut draft = RequestDraft::new(state, at);
     draft.evict_placed_jobs(node);
@@ -249,7 +252,8 @@ pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
 }
 
 impl RequestDraft<'_> {
-    /// Gives detached work to a successor, under the same epoch. Without one, [`Self::evict_placed_jobs`] ends it.
+    /// Moves detached work to `successor`, the next incarnation of its host, under the same epoch. If there is no
+    /// successor, marks the work as not surviving, so that [`Self::evict_placed_jobs`] ends it.
     fn reattach(&mut self, (request, of): (RequestId, HostOf), successor: Option<Incarnation>) {
         let host = self.request(request).hosts.get(&of).map(|host| match successor {
             Some(incarnation) => Host { incarnation, ..*host },

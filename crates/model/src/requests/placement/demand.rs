@@ -85,7 +85,7 @@ impl HostNeeds {
         self.demand.as_ref().map_or(0, |demand| demand.peak_mb)
     }
 
-    /// The machine with their volumes; `None` without volumes.
+    /// Returns the machine that has the volumes which these jobs mount, or `None` if they mount none.
     pub(super) fn pin(&self, state: &State) -> Result<Option<NodeId>, Rejection> {
         let Some(demand) = &self.demand else { return Ok(None) };
         volumes::pin(

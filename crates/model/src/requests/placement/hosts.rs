@@ -62,7 +62,7 @@ pub(super) enum Binding {
 }
 
 impl HostOf {
-    /// The last two numbers in the key of its row.
+    /// Encodes this value as the last two numbers in the key of its row: its kind, and the index of the part or job.
     pub(crate) fn numbers(self) -> (u32, u32) {
         match self {
             Self::Workspace => (0, 0),
@@ -71,7 +71,7 @@ impl HostOf {
         }
     }
 
-    /// `None` if the request has no such part or job.
+    /// Decodes the result of `numbers`. Returns `None` if the request has no such part or placed job.
     pub(crate) fn from_numbers(numbers: (u32, u32), live: &LiveRequest) -> Option<Self> {
         match numbers {
             (0, 0) => Some(Self::Workspace),
@@ -93,7 +93,7 @@ impl LiveRequest {
         if self.is_placed(job) { self.host(job).map(|host| host.incarnation) } else { self.progress.owner }
     }
 
-    /// The nodes on which its tries run now; some more than once.
+    /// Returns the nodes on which tries of this request are running, possibly with duplicates.
     pub fn runners(&self) -> impl Iterator<Item = NodeId> {
         let hosts = self.hosts.iter().filter_map(|(of, host)| match of {
             HostOf::Job(job) if self.job_at(*job).phase.runs() => Some(host.incarnation),
@@ -110,7 +110,8 @@ impl LiveRequests {
         self.placed_on(host.node).chain(self.assigned_to(host.node)).any(|(runner, ..)| runner == host)
     }
 
-    /// The incarnations whose placed tries, stops of those, or workspaces may differ from an earlier state.
+    /// Returns the hosts whose work may have changed since `before`: a try was placed, asked to stop or ended there,
+    /// or a workspace was added or removed.
     pub fn hosts_changed_since(&self, before: &Self) -> BTreeSet<Incarnation> {
         let then = &before.indexes;
         let now = &self.indexes;
@@ -212,7 +213,7 @@ impl RequestDraft<'_> {
         self.live.get(&holder)?.hosts.get(&of).copied()
     }
 
-    /// Sets the host of a job. Without one, it waits for none in particular.
+    /// Sets the host of a job, or clears it if `host` is `None`. Records an event only if the host changes.
     pub(super) fn assign(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
         if self.request(request).host(job) != host {
             self.record(WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host });

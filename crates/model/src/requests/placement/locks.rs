@@ -173,7 +173,8 @@ impl Queues {
         queues.map(|queue| (queue.holders.len(), queue.waiters.keys().copied()))
     }
 
-    /// Whether a lock has room for a waiter. Unless that `overtakes` others, it must be the first.
+    /// Whether the waiter `claim` may take a lock now. The lock must have room for another holder, and the waiter
+    /// must be first in line unless `overtakes` is set.
     pub(super) fn admits(&self, lock: &Lock, claim: Claim, overtakes: bool) -> bool {
         let Some(queue) = self.by_name.get(&lock.name) else { return false };
         let has_room = queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize);

@@ -68,7 +68,8 @@ impl LiveRequests {
         }
     }
 
-    /// Returns each memory size (in MiB) for which jobs wait on a host, with the first of them that may run there.
+    /// Groups the jobs that wait on a host by the memory that they need. Returns each size in MiB, with the first job
+    /// of that size that may run there.
     fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, SlotOrder)> {
         let may_run = move |(_, request, _): &SlotOrder| {
             self.get(request).is_some_and(|live| ownership::may_run(machines, live, host))
@@ -79,7 +80,7 @@ impl LiveRequests {
         })
     }
 
-    /// The first job that waits on a host, and may take its memory there.
+    /// Returns the first job that waits on `host` and can get the memory that it needs there.
     pub(crate) fn next_with_memory(&self, machines: &State, host: Incarnation) -> Option<SlotOrder> {
         if self.indexes.ready_by_memory.is_empty() {
             return None;

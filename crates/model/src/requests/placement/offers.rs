@@ -73,7 +73,8 @@ impl RequestDraft<'_> {
         needs_offer.then_some(Offer::Open)
     }
 
-    /// Decides whether the next try of a job is an offer.
+    /// Decides whether the host of a job has to accept its next try before starting it, which makes the try an offer.
+    /// An offer that is still open stays as it is.
     pub(crate) fn decide_offer(&mut self, request: RequestId, job: JobPlace) {
         if let Some(host) = self.request(request).host(job).filter(|host| !host.has_open_offer()) {
             self.assign(
@@ -126,7 +127,8 @@ impl RequestDraft<'_> {
         changed
     }
 
-    /// Replaces the host of an offered job's part, if the offer covers the whole part.
+    /// Sets the shared host of a job's part to `host`, if the job's offer covers the whole part. That is the case if
+    /// the job and the part have equal hosts, including the offer.
     fn close_shared_offer(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
         let live = self.request(request);
         let Some((holder, of)) = live.shared_host(job) else { return };

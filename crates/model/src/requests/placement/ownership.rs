@@ -77,8 +77,8 @@ pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnati
     slots.saturating_sub(live.slots_taken(owner))
 }
 
-/// The owner of a request: of the live servers that offer the types of the jobs that it has to run, a
-/// reachable and unimpaired one with the most free slots, then the fewest requests, then the lowest id.
+/// Chooses the owner of a request among the live servers that offer the job types which its owner has to run. Prefers
+/// reachable servers, then unimpaired ones, then the most free slots, the fewest requests, and the lowest id.
 fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
     let avoids_unreachable = machines.allows(versions::V4);
     capable_owners(machines, request.owner_types())
@@ -158,7 +158,8 @@ impl LiveRequests {
         self.owned_by(owner).filter(is_bound)
     }
 
-    /// The requests that have waited too long for a node that can continue them; none without a bound.
+    /// Returns the suspended requests that have waited longer than `wait_max` for a new owner. If `wait_max` is
+    /// `None`, they may wait for ever.
     pub fn overdue(&self, wait_max: Option<Duration>, now: Timestamp) -> impl Iterator<Item = RequestId> {
         let suspended = self.in_state(RequestState::Suspended);
         let overdue = move |max| suspended.filter(move |live| live.progress.is_overdue(max, now));
@@ -167,8 +168,9 @@ impl LiveRequests {
 }
 
 impl RequestDraft<'_> {
-    /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
-    /// of its parent gets the parent's owner, which continues during a drain if it has that workspace.
+    /// Gives a new request its first owner, unless it waits for its start time or for a concurrency limit. A child
+    /// that shares its parent's workspace gets the parent's owner if possible. Even a drained owner may run it,
+    /// provided that it has the workspace.
     pub(crate) fn begin(&mut self, request: RequestId) {
         let live = self.request(request);
         if !live.may_begin() {
@@ -271,7 +273,8 @@ impl RequestDraft<'_> {
         self.end_try(request, job, try_no, EndOfTry { report, cause });
     }
 
-    /// Takes a request from its owner if none of its jobs runs there. Another node gets it, or it waits for one.
+    /// Takes a request from its owner, and gives it to another node, or leaves it suspended until one can run it.
+    /// Call this only when no job of the request runs on the owner.
     pub(crate) fn hand_over(&mut self, request: RequestId) {
         self.record(WorkflowEvent::RequestSuspended { request, at: self.at });
         let live = self.request(request);
@@ -295,8 +298,8 @@ fn tries_on_owner(live: &LiveRequest) -> Vec<JobPlace> {
     running.filter(|job| !live.is_placed(*job)).collect()
 }
 
-/// The start of a try that is lost with its node, and the cause of its end; `None` for a job that runs
-/// nowhere.
+/// For a job whose node is lost, returns when its running try began, and the cause with which that try ends. Returns
+/// `None` if no try is running.
 fn lost_try(phase: JobPhase) -> Option<(Timestamp, Cause)> {
     if mutant!("approval-lost-with-owner")
         && let JobPhase::Awaiting { since } = phase

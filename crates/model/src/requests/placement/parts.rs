@@ -137,12 +137,14 @@ impl fmt::Display for Obstacle<'_> {
 
 impl HostNeeds {
     pub(crate) fn new(selector: Selector, job_types: Vec<Arc<str>>) -> Self {
+        // Remember the name of the machine if the selector allows exactly one.
         let single_name_term = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
         let name = single_name_term.map(|(_, names)| names[0].clone());
         Self { name, selector, job_types, demand: None }
     }
 
-    /// Whether a machine has the labels, the job types and the version. A part stays on such a host.
+    /// Whether a machine has the labels, the job types and the version that these needs require. A part stays on its
+    /// host as long as this holds.
     pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
         mutant!("part-labels-not-rechecked", return self.missing_feature(state, record).is_none());
         state.matches(record.incarnation.node, &self.selector)
@@ -215,8 +217,8 @@ impl LiveRequest {
         self.policy.part(job).is_some()
     }
 
-    /// The request that has the host of all jobs of this job's part, and its key there. `None` for a job that
-    /// shares no host.
+    /// Returns where the host that a job shares with other jobs is stored: the request, and the key in its `hosts`.
+    /// Returns `None` if the job shares no host.
     pub(crate) fn shared_host(&self, job: JobPlace) -> Option<(RequestId, HostOf)> {
         match self.policy.part(job)?.sharing {
             HostSharing::Alone => None,

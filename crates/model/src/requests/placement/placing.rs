@@ -61,7 +61,8 @@ pub(crate) struct WaitQueue<'a> {
 }
 
 impl LiveRequest {
-    /// The needs of a job that is ready and has no host yet.
+    /// Returns what a job needs of a host, if it is waiting for one. Jobs of a paused or unowned request are not
+    /// waiting.
     pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<HostNeeds>> {
         let waits = self.job_at(job).phase == JobPhase::Ready && self.host(job).is_none();
         let is_queued = waits && self.progress.owner.is_some() && self.control.paused.is_none();
@@ -76,7 +77,8 @@ impl LiveRequests {
         !self.indexes.unplaced.is_empty() || self.indexes.locks.has_next()
     }
 
-    /// A queue for the jobs with equal needs, and one for each lock with room.
+    /// Returns the queues of waiting jobs: one for each group of unplaced jobs with equal needs, and one for each
+    /// lock that has room.
     pub(crate) fn wait_queues(&self) -> impl Iterator<Item = WaitQueue<'_>> {
         let by_needs =
             self.indexes.unplaced.values().map(move |turns| self.queue(turns.iter().copied(), None));
@@ -285,7 +287,8 @@ impl RequestDraft<'_> {
         }
     }
 
-    /// The first job without a host that could start on this one. Only the auction gives jobs to an impaired machine.
+    /// Returns the first job without a host that could start on `host` now. Returns `None` for an impaired machine,
+    /// which gets jobs only from the auction.
     pub(crate) fn next_unplaced(&self, host: Incarnation) -> Option<SlotOrder> {
         let is_impaired = || {
             mutant!("impaired-slot-handed-on", return false);
@@ -382,7 +385,8 @@ impl RequestDraft<'_> {
         }
     }
 
-    /// Fails a waiting job with a try that runs nowhere. Like every try that cannot start, it is not retried.
+    /// Fails a waiting job, by recording a try that starts on no host and fails at once. Its zero start time marks it
+    /// as a try that could not start, so it is not retried.
     fn fail_without_running(&mut self, request: RequestId, job: JobPlace, reason: &str) {
         self.assign(request, job, None);
         self.start(request, job);

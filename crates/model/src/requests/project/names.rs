@@ -57,8 +57,8 @@ impl Prefix<'_> {
         *name = qualified(self.0, name);
     }
 
-    /// Puts a name without `/` into the project. A name that would get too long stays outside the project, and is
-    /// refused later.
+    /// Prefixes a secret name with `PROJECT/`, unless it contains a `/` already. A name that would get too long is
+    /// left as it is, so it lies outside the project, and a later check rejects it.
     fn qualify_secret(&self, name: &mut SecretName) {
         if !name.as_str().contains('/')
             && let Ok(full) = format!("{}/{name}", self.0).parse()

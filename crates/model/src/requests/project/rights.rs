@@ -194,7 +194,8 @@ impl Rights<'_> {
         }
     }
 
-    /// Checks a job of a type that both formats have. Any that is not listed runs a program on the host.
+    /// Checks that the project may use the objects that a job names, in either spec format. A job type that is not
+    /// listed here runs a program on the host, and so needs host access.
     fn check_job(&self, job_type: &str, args: &Data) -> RightsCheck {
         match job_type {
             "noop" | "sleep" | "approval" | "http-request" => Ok(()),

@@ -65,7 +65,8 @@ impl RequestDraft<'_> {
         self.stop_remaining_work(request, force);
     }
 
-    /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.
+    /// Handles the timeout of a try. An approval ends at once. Any other try is only marked as overdue, so that its
+    /// owner stops it and reports the end.
     fn expire_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) {
         match self.request(request).job_at(job).phase {
             JobPhase::Awaiting { since } => {

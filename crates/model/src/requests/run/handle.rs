@@ -167,16 +167,16 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> R
     }
 }
 
-/// Gives requests that have no owner, or whose owner may no longer run them, to nodes that can; as many as
-/// one command may.
+/// Finds new owners for the requests that have none, or whose owner may no longer run them. One command moves only a
+/// bounded number of requests.
 pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     let mut draft = RequestDraft::new(state, at);
     draft.take_over_some();
     draft.into_events()
 }
 
-/// After a node became unreachable, or was lost, restarted, drained or relabelled: frees it of the parts that it can
-/// no longer host, and takes over requests.
+/// Evicts the placed jobs that a node can no longer host, and finds new owners for requests. Runs after the node
+/// became unreachable, or was lost, restarted, drained or relabelled.
 pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
     let mut draft = RequestDraft::new(state, at);
     draft.evict_placed_jobs(node);

@@ -58,7 +58,8 @@ impl LiveRequest {
 }
 
 impl RequestDraft<'_> {
-    /// Admits the expansions that may start at once: those behind jobs that are complete already.
+    /// Admits the first expansions of the parallel groups that have begun already in a new request, because a retry
+    /// has kept the jobs before them.
     pub(super) fn admit_kept(&mut self, request: RequestId) {
         let begun: Vec<ParallelPlace> = self.request(request).parallels.keys().copied().collect();
         for parallel in begun {

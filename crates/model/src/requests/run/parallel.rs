@@ -135,7 +135,8 @@ fn comes_after(
 }
 
 impl ParallelProgress {
-    /// The number of expansions that may be admitted now, counted from the first.
+    /// Returns how many expansions may have been admitted by now, counted from the first. At most `running_max` of
+    /// them are incomplete, and no more are admitted after one has failed for good.
     pub(super) fn admissible(mut self, spec: &ParallelSpec) -> u32 {
         let mut running_max = spec.running_max;
         mutant!("parallel-off-by-one", running_max += 1);

@@ -128,12 +128,14 @@ pub(super) fn after_try(
 fn runs_again(spec: &JobSpec, current: &Job) -> bool {
     let has_budget = current.tries_lost < RUNS_AGAIN_MAX;
     mutant!("lost-try-run-again", return has_budget);
-    // A job that was lost before its child began has run nothing. `finally` must not fail for that.
+    // A job that starts a child request can only be lost before the child begins, so it has run nothing. It always
+    // runs again, so that such a loss cannot fail `finally`.
     let has_run_nothing = is_child(&spec.job_type);
     has_run_nothing || (has_budget && spec.idempotent)
 }
 
-/// Corrects the report of a try that timed out. Such a try cannot be complete, even if it reports so.
+/// Corrects the report of a try that timed out. The try counts as failed, even if it reports success. Only while the
+/// request is being stopped does an end other than success stay as reported.
 fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
     let could_not_start = report.started_at == Timestamp::ZERO && report.end == TryEnd::Failed;
     if live.progress.stopped_at.is_none() || report.end == TryEnd::Complete {
@@ -225,7 +227,8 @@ pub(super) fn enforce_data_limits(state: &State, live: &LiveRequest, job: JobPla
     }
 }
 
-/// The size of the data that a job keeps when its parent passes on `merged`. Names in both get the new value.
+/// Returns the size of the data of `job` that remains when a parent passes on `merged`. Entries with a name in
+/// `merged` are overwritten, so they do not count.
 fn size_of_kept_data(live: &LiveRequest, job: JobPlace, merged: &JsonMap) -> usize {
     let data = &live.job_at(job).data;
     let kept = data.iter().filter(|(name, _)| !merged.contains_key(*name));

@@ -202,7 +202,7 @@ impl LiveRequests {
     }
 }
 
-/// Updates the failing sequences around a job that runs no longer.
+/// Decrements the number of running jobs in each failing sequence around `job`, whose try has ended.
 pub(crate) fn note_end(chain: &ValidChain, failing: &mut OrdMap<SequencePlace, u32>, job: JobPlace) {
     if failing.is_empty() {
         return;

@@ -146,8 +146,9 @@ impl RequestDraft<'_> {
             && live.policy.parent.is_some_and(|parent| !self.request(parent.request).has_finally())
     }
 
-    /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
-    /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
+    /// Records why a request fails. A request with steps keeps its first failure. A request in Spin Cycle's format
+    /// keeps the last one, because the retry of a sequence undoes earlier failures. Before cluster version 5, only
+    /// child requests record a failure, and always the first.
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
         let live = self.request(request);
         let is_first_failure = live.control.error.is_none();

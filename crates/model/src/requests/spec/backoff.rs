@@ -28,8 +28,8 @@ pub struct Factor(u32);
 pub struct InvalidFactor(String);
 
 impl Backoff {
-    /// The wait after `waits` others: `first × factor^waits`, but not above the bound. Each step is cut to
-    /// whole nanoseconds.
+    /// Returns the next wait after `waits` earlier ones: `first × factor^waits`, capped at `wait_max`. The factor is
+    /// stored in thousandths, and each multiplication is rounded down to whole nanoseconds.
     pub fn wait_after(&self, first: Duration, waits: u32) -> Duration {
         let wait_max = self.wait_max.as_ref().map_or(NANOS_MAX, |max| max.duration().as_nanos());
         let mut nanos = first.as_nanos().min(wait_max);

@@ -20,7 +20,8 @@ pub struct Wait {
 #[error("{0:?} is not a duration such as 500ms, 3s or 1h30m{hint}", hint = unit_hint(.0))]
 pub struct InvalidWait(String);
 
-/// The end of a message about a duration in days or weeks, which Go's syntax lacks. Empty for other strings.
+/// Returns a hint to append to an error message if `text` uses days or weeks, which Go's duration syntax lacks.
+/// Returns an empty string otherwise.
 pub fn unit_hint(text: &str) -> &'static str {
     let mut units = text.split(|c: char| c.is_ascii_digit()).skip(1);
     let is_long = units.any(|unit| unit.trim_start().starts_with(['d', 'w', 'D', 'W']));

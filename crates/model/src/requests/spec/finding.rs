@@ -13,7 +13,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// The place at the end of a string.
+    /// Returns the line and the column, both counted from 1, of the position just after `text`.
     pub fn after(text: &str) -> Self {
         let line_start = text.rfind('\n').map_or(0, |end| end + 1);
         let lines_before = text.bytes().filter(|byte| *byte == b'\n').count();

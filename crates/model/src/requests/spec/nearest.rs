@@ -5,7 +5,8 @@ pub fn did_you_mean<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -
     nearest(given, known).map_or_else(String::new, |name| format!("; did you mean {name}?"))
 }
 
-/// The nearest of the known names, if one is near; the first of equals.
+/// Returns the known name that is most similar to `given`, or `None` if none is similar enough. On a tie, the first
+/// wins.
 pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     /// Half of the letters may differ. Further suggestions are noise.
     const SIMILARITY_MIN: f64 = 0.5;

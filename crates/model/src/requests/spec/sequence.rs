@@ -111,7 +111,8 @@ impl Sequence {
             || self.nodes.iter().any(has_options)
     }
 
-    /// The nodes on which a node depends directly or through others, by position, descending.
+    /// Returns the positions of all nodes that `node` depends on, directly or indirectly, in descending order. A node
+    /// comes after its dependencies, so taking the highest position first yields each only once.
     pub fn ancestors(&self, node: &Node) -> impl Iterator<Item = usize> {
         let mut pending: BTreeSet<usize> = node.deps.iter().copied().collect();
         iter::from_fn(move || {

@@ -53,8 +53,8 @@ pub struct RolloutPlan {
     pub lasts: Duration,
 }
 
-/// Plans the effect of `apply` at this log time. Each group of instances that are replaced together takes an
-/// auction.
+/// Predicts the update that `apply` would cause at the log time `at`, by simulating it on a copy of State. The
+/// simulation runs one auction for each group of instances that are replaced together.
 ///
 /// # Errors
 /// The manifest would be refused.
@@ -190,7 +190,8 @@ impl<'a> Trial<'a> {
         self.apply_events(draft.into_events());
     }
 
-    /// Gives the postponed indexes of the wanted version to the next auction. The update needs no others.
+    /// Queues the postponed indexes that have the wanted version for the next auction. The other postponed indexes
+    /// are dropped, because the update does not need them.
     fn requeue_postponed(&mut self) {
         let lrps = &self.state.lrps;
         let wanted = lrps.rollout(self.guid.as_str()).map(|rollout| rollout.wanted);
@@ -199,6 +200,7 @@ impl<'a> Trial<'a> {
         self.waiting.extend(postponed.filter(|key| version_of(key) == wanted));
     }
 
+    /// Simulates that the cells report the end of all instances that were asked to stop.
     fn stop(&mut self) {
         for (key, presence) in std::mem::take(&mut self.stopping) {
             let actual = self.state.lrps.group(&key).and_then(|group| group.get(presence));
@@ -231,6 +233,7 @@ impl<'a> Trial<'a> {
         }
     }
 
+    /// Simulates that the cells report all starting instances as healthy.
     fn start(&mut self) {
         let net = Arc::new(NetInfo::default());
         for (key, instance) in std::mem::take(&mut self.starting) {
@@ -244,7 +247,8 @@ impl<'a> Trial<'a> {
         self.drawn
     }
 
-    /// Applies the events of a command, and notes their consequences.
+    /// Applies events to the simulated State. Tracks the peak of the additional memory, and queues the instances that
+    /// have to be placed, started or stopped next.
     fn apply_events(&mut self, events: Vec<LrpEvent>) {
         if !events.is_empty() {
             self.changed_at = self.at;

@@ -127,7 +127,8 @@ impl RolloutCounts {
             + self.with_two_versions().take_while(|(replacement, _)| replacement.is_wanted()).count()
     }
 
-    /// The indexes with copies of two versions: first the `Paired` ones, then the `Retargeted` ones.
+    /// Returns the indexes with copies of two versions: first the `Paired` ones, then the `Retargeted` ones. The
+    /// range relies on the order of the variants, in which these two come directly before `Renewing`.
     pub(super) fn with_two_versions(&self) -> impl Iterator<Item = (ReplacementState, u32)> {
         self.moving
             .range((ReplacementState::Paired { since: Timestamp::ZERO }, 0)..(ReplacementState::Renewing, 0))

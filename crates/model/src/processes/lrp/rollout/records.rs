@@ -96,8 +96,9 @@ pub(in crate::processes::lrp) fn forget(draft: &mut LrpDraft, guid: &ProcessGuid
     }
 }
 
-/// Whether the old copy of an index stays although the new one is healthy: during an update, until the new
-/// one has been healthy for long enough. It does not hold up the drain of its cell.
+/// Whether the old copy of an index stays although the new one is healthy. During a start-first update, it stays
+/// until the new one has been healthy for long enough. It does not stay on an evacuating cell, so that it cannot
+/// delay a drain.
 pub(in crate::processes::lrp) fn keeps_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
     let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
     if rollout.is_none_or(|rollout| rollout.rules.order == ReplacementOrder::StopFirst) {
@@ -110,7 +111,8 @@ pub(in crate::processes::lrp) fn keeps_old_copy(lrps: &Lrps, key: &ActualKey) ->
     copy.version != actual.version && copy.stopping().is_none() && cell.is_none_or(|cell| !cell.evacuating)
 }
 
-/// Whether an update leads to the version of an index's old copy, and not to that of the new one.
+/// Whether the target version of an active update is that of an index's old copy, and not that of its new copy. A
+/// copy that is stopping does not count.
 pub(in crate::processes::lrp) fn wants_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
     let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
     let (Some(rollout), Some(group)) = (rollout, lrps.group(key)) else { return false };
@@ -162,8 +164,8 @@ pub(in crate::processes::lrp) fn reset_deadline_after_stop(draft: &mut LrpDraft,
     }
 }
 
-/// Notes that the number of instances has changed. This resets the progress deadline of an update. An update
-/// that was complete without instances continues, so that its version becomes the good one or fails.
+/// Resets the progress deadline of an update after the number of instances has changed. An update that completed with
+/// zero instances has never tried its version. It resumes, so that the version becomes the good one or fails.
 pub(in crate::processes::lrp) fn scaled(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let at = draft.at;
     update_rollout(draft, guid, |rollout| {

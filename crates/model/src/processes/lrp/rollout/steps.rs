@@ -125,12 +125,13 @@ fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
     draft.requeue_with_version(key, version);
 }
 
-/// Makes the old copy the ordinary record again. The new one leaves State, so its cell ends it.
+/// Makes the old copy of an index its ordinary record again. This removes the record of the new copy, which makes its
+/// cell stop it.
 pub(super) fn take_back(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let Some(copy) = draft.actual(key, Presence::Evacuating) else { return };
     sometimes!("an old copy continues because its version is wanted again");
     mutant!("revert-restarts-good", return draft.requeue_with_version(key, copy.version));
     draft.reinstate(key, &copy, draw);
-    // This event comes last, so that readers of events always know a copy of the index.
+    // Remove the evacuating record last, so that event subscribers never see the index without a copy.
     draft.remove(key, Presence::Evacuating);
 }

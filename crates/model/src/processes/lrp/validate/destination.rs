@@ -29,6 +29,7 @@ fn fault(destination: &str) -> Option<String> {
     if is_valid { None } else { Some("Invalid IP".to_owned()) }
 }
 
+/// Whether `text` is a network in CIDR notation. `slash` is the position of its `/`.
 fn is_network(text: &str, slash: usize) -> bool {
     let Ok(address) = text[..slash].parse::<IpAddr>() else { return false };
     let digits = &text[slash + 1..];
@@ -44,7 +45,7 @@ fn is_range(first: &str, last: &str) -> bool {
     }
 }
 
-/// Gives both families one order: an IPv4 address is where IPv6 maps it.
+/// Maps an IPv4 address to IPv6, so that addresses of both families can be compared.
 fn as_v6(address: IpAddr) -> Ipv6Addr {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped(),

@@ -63,7 +63,8 @@ pub(super) fn faults(rule: &EgressRule) -> Vec<EgressFault> {
     failed.chain(destination::faults(&rule.destinations).map(EgressFault::Destinations)).collect()
 }
 
-/// A rule has either a list of ports or a range. Returns whether each condition holds, and its fault.
+/// Checks that a rule has either a list of valid ports or a valid range. Returns a pair for each check: whether it
+/// has passed, and the fault to report if not.
 fn ports(rule: &EgressRule) -> Vec<(bool, EgressFault)> {
     match rule.port_range {
         None if rule.ports.is_empty() => vec![(false, EgressFault::NoPorts)],

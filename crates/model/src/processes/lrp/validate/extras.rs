@@ -132,6 +132,7 @@ impl Faults {
         }
     }
 
+    /// Checks the short rules in `egress`. An `internal` container must have none.
     fn short_egress(&mut self, extras: &Extras) {
         let Some(rules) = &extras.egress else { return };
         if let Err(error) = check_short_rules(rules) {

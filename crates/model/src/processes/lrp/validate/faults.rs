@@ -69,7 +69,7 @@ impl Faults {
         }
     }
 
-    /// Rejects the field unless the condition `holds`.
+    /// Adds the fault "`field` must be `form` but is `found`" unless `holds` is true.
     pub(super) fn must(&mut self, holds: bool, field: &str, form: &str, found: impl Display) {
         if !holds {
             self.reject(field, form, found);
@@ -101,7 +101,7 @@ impl Faults {
     }
 
     pub(super) fn rootfs(&mut self, rootfs: &str) {
-        // An empty one breaks two of Diego's rules, so it is named twice. A manifest has a default.
+        // An empty rootfs breaks two of Diego's rules, so it is reported twice. A manifest has a default rootfs.
         self.field_unless("rootfs", !rootfs.is_empty());
         self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", quote(rootfs));
     }

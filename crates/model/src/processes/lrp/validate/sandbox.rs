@@ -61,10 +61,10 @@ macro_rules! sent {
     };
 }
 
-/// The `volumes` of a step, in their stored form.
+/// Validates the `volumes` of a step, and converts them to their stored form.
 ///
 /// # Errors
-/// A task could not have them either.
+/// The mounts break a rule for the mounts of a task.
 pub fn mounts(mounts: &[wire::Mount], has_image: bool) -> Result<Vec<Mount>, Faults> {
     let mut found = Faults::new(MessageStyle::Manifest);
     found.mounts(mounts, has_image);
@@ -275,7 +275,8 @@ impl Faults {
         }
     }
 
-    /// Checks the length of a list, and returns its entries within the bound, each with its place.
+    /// Checks that a list has at most `len_max` entries. Returns the first `len_max` of them, each with its field
+    /// path for messages, such as `files[0]`.
     pub(super) fn entries<'a, T>(
         &mut self,
         field: &str,
@@ -300,7 +301,8 @@ impl Faults {
         self.path(field, path, is_absolute);
     }
 
-    /// Refuses paths that leave their base, or are the base itself.
+    /// Checks that a path lies strictly below its base, which is `/` if `is_absolute` and the working directory
+    /// otherwise.
     pub(super) fn path(&mut self, field: &str, path: &str, is_absolute: bool) {
         let inner = if is_absolute { path.strip_prefix('/') } else { Some(path) };
         let inner = inner.map(|inner| inner.strip_suffix('/').unwrap_or(inner));

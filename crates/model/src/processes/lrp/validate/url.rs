@@ -1,11 +1,12 @@
 //! Checks URLs as far as the rules for LRPs and tasks need it.
 
-/// True for strings such as `preloaded:NAME` and `docker:///image`.
+/// Whether `text` is a URL with a scheme by the rules of Go's URL parser, such as `preloaded:NAME` or
+/// `docker:///image`.
 pub(crate) fn has_scheme(text: &str) -> bool {
     let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
     let Some(rest) = after_scheme(url) else { return false };
     let path = rest.split('?').next().unwrap_or_default();
-    // Go decodes the rest only if a slash follows the scheme.
+    // Go percent-decodes the path only if a slash follows the scheme.
     is_decodable(fragment) && (!path.starts_with('/') || is_decodable(path))
 }
 

@@ -20,6 +20,8 @@ impl VariableFault {
     }
 }
 
+/// Returns the fault of an environment variable, if any: its name is empty or contains `=`, or its name or value
+/// contains a NUL character.
 pub(super) fn fault(EnvVar { name, value }: &EnvVar) -> Option<VariableFault> {
     let nul = |holder| VariableFault::Nul(holder, name.escape_debug().to_string());
     match name.split_once('=') {

@@ -383,8 +383,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.end_expansion(at, Span { first: job, last: job }, JsonMap::new())
     }
 
-    /// Labels the sequence that was called last with its elements. A single job needs no such label, because
-    /// its args show its elements.
+    /// Labels the most recently called sequence with its elements of `each`, as far as they are short enough for a
+    /// name. A single job needs no such label, because its args show its elements.
     fn label_element(&mut self, elements: impl Iterator<Item = (Arc<str>, JsonText)>) {
         let first = self.calls.list.last().expect("a sequence was called").outer.first;
         let element = elements.filter(|(_, value)| is_name(value)).collect();
@@ -520,7 +520,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         Ok(())
     }
 
-    /// Ends a node that has no expansions.
+    /// Links a built node that has no expansions behind its dependencies. If it is the last node of its sequence,
+    /// this also ends the expansion that called the sequence.
     fn end_node(&mut self, at: NodeAt, span: Span) -> Result<(), BuildError> {
         let specs = self.calls.specs.clone();
         match self.link_node(at, span, &specs) {

@@ -74,7 +74,8 @@ pub(super) struct ExpansionAt {
 }
 
 impl Calls {
-    /// The lists of a node. Lists that are too long are refused first.
+    /// Reads the lists that a node's `each` iterates over. Fails if they have more elements than a request may have
+    /// jobs.
     pub(super) fn elements(&self, at: NodeAt, node: &Node) -> Result<Elements, BuildError> {
         let list = |arg: &Arc<str>| {
             self.arg_of(at, node, arg).cloned().ok_or_else(|| self.arg_not_set_error(at, node, arg))

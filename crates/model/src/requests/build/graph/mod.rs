@@ -120,7 +120,8 @@ pub struct BuiltRequest {
 }
 
 impl BuiltRequest {
-    /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
+    /// Limits the request to `timeout`, unless it has a shorter one already. If it has a `finally`, the limit goes on
+    /// the group of all other steps, so that `finally` still runs.
     pub fn cap_timeout(&mut self, timeout: Option<Wait>) {
         let limit = match &mut self.policy.frame {
             Some(frame) if frame.shape == FrameShape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,

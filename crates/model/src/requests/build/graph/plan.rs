@@ -62,7 +62,7 @@ pub(super) struct Span {
 }
 
 impl<D: FnMut() -> JobId> ChainPlan<D> {
-    /// No jobs; `draw_id` generates an id at random.
+    /// Creates a plan without jobs. `draw_id` generates a random job id.
     pub(super) fn new(draw_id: D) -> Self {
         Self {
             draw_id,
@@ -201,7 +201,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         self.labels.push((job, label.to_bytes()));
     }
 
-    /// Reassigns the generated ids, so that they ascend in this order of the jobs, and stores the labels.
+    /// Redistributes the generated ids so that they ascend along `order`, and stores the labels in their jobs. The
+    /// labels are dropped if they could make the command too large.
     pub(super) fn keep_outline(&mut self, order: &[usize]) {
         for (job, id) in order.iter().zip(&self.ids) {
             self.jobs[*job].spec.id = *id;

@@ -33,7 +33,8 @@ pub(super) fn selector(
     data.render_selector(&scope).map_err(|invalid| BuildError::Invalid(format!("{}{invalid}", path())))
 }
 
-/// The expansions of `everywhere`. Without a cluster, one stands for all.
+/// Returns the machines that `everywhere` expands to. Without a cluster `state` the machines are unknown, so it
+/// returns a single placeholder.
 pub(super) fn machines(
     state: Option<&State>,
     selector: Selector,
@@ -58,7 +59,8 @@ pub(super) struct EqualJobs {
 }
 
 impl EqualJobs {
-    /// Returns the call unless an equal one was made.
+    /// Registers a `create` call, and returns it if it has to be made. If an equal call was registered earlier,
+    /// returns `None`, and the job waits for the output of that call.
     pub(super) fn add(&mut self, call: CreateCall) -> Option<CreateCall> {
         let key = (call.job_type.clone(), call.name.clone(), call.args.clone());
         let first = *self.firsts.entry(key).or_insert(call.job);

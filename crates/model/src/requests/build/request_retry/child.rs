@@ -79,10 +79,11 @@ impl ArchivedRequest {
         })
     }
 
-    /// Returns the jobs of the complete items of a list, and the first job, which precedes them. An item that
-    /// failed runs again, even if the others ran after it.
+    /// Returns the jobs that a retry of a list keeps: those of the complete items, and the first job, which precedes
+    /// them. A failed item runs again, even if others ran after it. Returns `None` if the outputs of the items are
+    /// lost.
     fn complete_items(&self, frame: &Frame) -> Option<BTreeSet<JobPlace>> {
-        // Before version 5, such a list ended as complete, and so without its job data.
+        // Before version 5, a list with a failed item could end as complete, and a complete request keeps no job data.
         let has_outputs = frame.all_steps().any(|step| !step.outputs.is_empty());
         if self.detail.summary.state == RequestState::Complete && has_outputs {
             return None;

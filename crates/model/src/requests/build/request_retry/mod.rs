@@ -117,7 +117,8 @@ pub enum RetryRefusal {
 }
 
 impl ArchivedRequest {
-    /// Its args, overridden by the given ones: the args for building its graph again.
+    /// Returns the args with which a retry builds its graph: those that the original caller gave, overridden by
+    /// `given`.
     pub fn args_with(&self, given: &JsonMap) -> JsonMap {
         let mut args: JsonMap = self
             .detail
@@ -226,7 +227,8 @@ impl ArchivedRequest {
         RetryOf { request: self.detail.summary.id, kept: kept.values().copied().collect(), ends }
     }
 
-    /// A retry belongs to the same trigger, and its steps read the same `request.scheduled_at`.
+    /// Returns the origin of a retry of this request. The retry belongs to the same triggers, and its steps read the
+    /// same `request.scheduled_at`. Returns `None` if there are neither triggers nor steps.
     fn origin(&self) -> Option<TriggerOrigin> {
         let triggers = self.policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let due = Some(self.policy.scheduled_at(self.detail.summary.created_at));
@@ -255,10 +257,11 @@ impl ArchivedRequest {
         Ok(kept.map(|(place, _)| place).collect())
     }
 
-    /// Whether steps are left that need the files of earlier ones. Those of `finally` can do without, and must not cause
-    /// a second deployment.
+    /// Whether the remaining steps need the files that earlier steps left in the workspace. Steps of `finally` do not
+    /// count: rebuilding the workspace for them would repeat the complete steps, such as a deployment.
     fn needs_its_workspace(&self) -> bool {
         let Some(frame) = self.policy.frame.as_deref() else { return false };
+        // Job 1 of a guarded request is the group of all steps before `finally`.
         let is_only_finally_left =
             || frame.shape == FrameShape::Guarded && self.detail.jobs[1].real_state() == JobState::Complete;
         frame.workspace != Workspace::None && !is_only_finally_left()
@@ -275,7 +278,7 @@ impl ArchivedRequest {
 }
 
 impl RequestRetry {
-    /// Leaves out what the nodes of a cluster could not read.
+    /// Drops `retry_of.ends` if the cluster version is below 5, because its nodes could not decode that field.
     pub fn for_cluster(mut self, state: &State) -> Self {
         if !state.allows(versions::V5)
             && let Some(retry_of) = &mut self.policy.retry_of
@@ -289,7 +292,7 @@ impl RequestRetry {
         Command::CreateWithTerms(self.with_policy(id, user))
     }
 
-    /// The request for a command that contains one.
+    /// Converts the retry into the payload of a command that creates a request with its policy and job data.
     pub fn with_policy(self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
         let Self { request_type, args, chain, policy, data, specs } = self;
         let create =
