@@ -17,8 +17,8 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(300);
 pub struct BackupStream(OpenResponse);
 
 impl Client {
-    /// Takes a backup. It has every write that was acknowledged before, unless it is `stale`: then the called
-    /// node uses its own state, and needs no majority. It has the keys of secrets, unless it is `without_keys`.
+    /// Takes a backup that contains every write acknowledged before the call. With `stale`, the called node uses its
+    /// own state instead, and needs no majority. With `without_keys`, the backup omits the keys of the secrets.
     pub async fn backup(&self, stale: bool, without_keys: bool) -> Result<BackupStream, CallError> {
         let mut call = HttpRequest::read("/cluster/v1/backup".to_owned(), ReadOptions::default());
         call.begins_within = Some(BEGINS_WITHIN);

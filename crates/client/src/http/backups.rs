@@ -51,7 +51,8 @@ impl Client {
         self.call(&self.idempotent_write(Method::DELETE, format!("{BACKUPS}/repository"))).await.map(drop)
     }
 
-    /// Lists how the next backup takes each volume of a subject, or of all.
+    /// Lists the method by which the next backup will save each volume of `subject`, or of all subjects if that is
+    /// `None`.
     pub async fn backup_coverage(
         &self,
         subject: Option<&BackupSubject>,
@@ -84,7 +85,7 @@ impl Client {
         self.call(&call.with_json(request)).await?.json()
     }
 
-    /// Starts a restore. That of a stack ends when it has submitted its release.
+    /// Starts a restore job. The job for a stack ends once it has submitted the stack's release.
     pub async fn start_restore(&self, request: &RestoreRequest) -> Result<BackupJob, CallError> {
         self.call(&self.idempotent_write(Method::POST, format!("{BACKUPS}/restores")).with_json(request))
             .await?

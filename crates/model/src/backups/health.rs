@@ -29,7 +29,7 @@ pub fn reason_to_skip_backup(
         return Some(BackupFailure::new(format!("the volume {lost} is lost"), next_step));
     }
 
-    // A failed restore blocks backups for as long as the release runs that its data may not fit.
+    // After a failed restore, the data may not fit the running release. Backups wait until another release runs.
     let unfit_release = state.backups.status(subject)?.unfit_release?;
     if subjects::release_of(state, subject) != Some(unfit_release) {
         return None;
