@@ -28,12 +28,12 @@ use tokio::time::timeout;
 use crate::harness::{
     Cluster, Node,
     cli::User,
-    until,
+    server, until,
     wire::{Answer, Wire},
 };
 
 /// The cluster versions with stored data, each with the tables that it added. The first has all others.
-const VERSIONS: [(u32, &[Table]); 6] = [
+const VERSIONS: [(u32, &[Table]); 7] = [
     (1, &[]),
     (
         2,
@@ -65,26 +65,42 @@ const VERSIONS: [(u32, &[Table]); 6] = [
     ),
     (5, &[Table::Blob, Table::Image, Table::Ingress, Table::Certificate]),
     (6, &[Table::Compose, Table::StrandedLrp, Table::Incident]),
+    (
+        7,
+        &[
+            Table::RetainedPause,
+            Table::Release,
+            Table::Manifest,
+            Table::StackHolder,
+            Table::BackupRepository,
+            Table::Backup,
+            Table::BackupSubject,
+            Table::RemovedName,
+            Table::BackupPolicy,
+            Table::BackupJob,
+        ],
+    ),
 ];
 /// The tables of the next version, whose release stores its data.
-const UNRELEASED: &[Table] = &[
-    Table::RetainedPause,
-    Table::Release,
-    Table::Manifest,
-    Table::StackHolder,
-    Table::BackupRepository,
-    Table::Backup,
-    Table::BackupSubject,
-    Table::RemovedName,
-    Table::BackupPolicy,
-    Table::BackupJob,
-];
+const UNRELEASED: &[Table] = &[];
 /// The directory of the worker, from version 4 on.
 pub(crate) const WORKER: &str = "worker";
 /// The path of the compose stack, from version 6 on.
 pub(crate) const STACK: &str = "/cluster/v1/compose/stack";
 /// The path of the trigger that follows the incident of the stranded instance, from version 6 on.
 pub(crate) const ALERT: &str = "/cluster/v1/triggers/alert/down";
+/// The path of the stack with two releases and a backup, from version 7 on.
+pub(crate) const LEDGER: &str = "/cluster/v1/compose/ledger";
+/// The text of the only file in its volume.
+pub(crate) const LEDGER_ENTRY: &str = "paid";
+/// The path of the stack whose release waits for the worker, from version 7 on.
+pub(crate) const WAITING_STACK: &str = "/cluster/v1/compose/waiting";
+/// The directory with the repository of backups, from version 7 on.
+pub(crate) const REPOSITORY: &str = "repository";
+/// The path at which the stored cluster knew that directory.
+pub(crate) const MOUNTED_REPOSITORY: &str = "/mnt";
+/// It opens only that repository.
+pub(crate) const REPOSITORY_PASSWORD: &str = "not-a-real-one";
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
@@ -148,6 +164,11 @@ async fn a_cluster_of_version_6_opens_answers_and_continues() {
     opens_answers_and_continues(6).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_version_7_opens_answers_and_continues() {
+    opens_answers_and_continues(7).await;
+}
+
 async fn opens_answers_and_continues(version: u32) {
     if !require_programs(&["xz"]) {
         return;
@@ -185,6 +206,13 @@ async fn opens_answers_and_continues(version: u32) {
         assert_eq!(stdout_of(&approve(&caller, "latest-wins").await, "ship"), "0007\n");
         the_stack_rolls_back(&caller).await;
         the_incident_ends(&caller).await;
+    }
+    if version >= versions::V7 {
+        // The worker has returned, so the release that was running finishes.
+        release_succeeds(&caller, WAITING_STACK, 1).await;
+        let revision = caller.get(LEDGER).await["record"]["revision"].clone();
+        caller.done("POST", &format!("{LEDGER}/rollbacks"), json!({ "to": 1, "revision": revision })).await;
+        release_succeeds(&caller, LEDGER, 3).await;
     }
     cluster.end().await;
 }
@@ -224,6 +252,15 @@ async fn the_stack_rolls_back(caller: &Caller) {
     })
     .await;
     assert_eq!(after["running"], before["record"]["releases"][0]["services"]);
+}
+
+async fn release_succeeds(caller: &Caller, stack: &str, number: u32) {
+    until("a release that has succeeded", async || {
+        let release = caller.get(&format!("{stack}/releases/{number}")).await;
+        assert_ne!(release["result"], "failed", "{release}");
+        (release["result"] == "succeeded").then_some(())
+    })
+    .await;
 }
 
 /// The worker has returned, so the stored incident ends and fires the stored trigger.
@@ -290,6 +327,48 @@ async fn a_restored_cluster_of_version_5_opens_and_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_of_version_6_opens_and_is_released() {
     a_restored_cluster_is_released(6).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_of_version_7_opens_and_is_released() {
+    a_restored_cluster_is_released(7).await;
+}
+
+/// As after the loss of all machines: the repository and its password are all that is left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stack_returns_from_a_repository_of_version_7() {
+    if !require_programs(&["xz", "restic"]) {
+        return;
+    }
+    let mut cluster = Cluster::place(1).await;
+    let directory = cluster.directory.path().to_owned();
+    unpack(7, &directory);
+    let node = cluster.node(1);
+    node.data = directory.join("new/data");
+    node.configure_alone();
+    let mut restore = server(&node.config);
+    restore.arg("--restore").arg(directory.join(REPOSITORY)).env("RESTIC_PASSWORD", REPOSITORY_PASSWORD);
+    let restored = restore.output().unwrap();
+    assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
+
+    node.start_with(&["--cell-enabled=true"]);
+    let caller = Caller::of(&directory, node.http);
+    caller.sees_a_held_cluster().await;
+    let user = User::of(&[node.http]).with_token(&caller.token);
+    // The stored state has the address at which the old cluster knew the repository.
+    let mut enable = user.command(&["backup", "enable", "--no-wait"]);
+    enable.arg(directory.join(REPOSITORY)).env("RESTIC_PASSWORD", REPOSITORY_PASSWORD);
+    let enabled = enable.output().await.unwrap();
+    assert!(enabled.status.success(), "{}", String::from_utf8_lossy(&enabled.stderr));
+    user.done(&["cluster", "release"]).await;
+    until("a cell that takes work", async || {
+        (user.json(&["cell", "ls"]).await[0]["state"] == "open").then_some(())
+    })
+    .await;
+    user.done(&["backup", "restore", "stack/ledger", "--yes"]).await;
+    let entry = user.done(&["exec", "ledger-db", "--", "cat", "data/entry"]).await;
+    assert_eq!(entry.trim_end(), LEDGER_ENTRY);
+    cluster.end().await;
 }
 
 /// The stored node was restored from the stored backup, and stopped before its release.
@@ -492,7 +571,7 @@ fn the_stored_directories_have_rows_in_every_table_and_the_schema_describes_them
         unpack(version, directory.path());
         let mut filled = BTreeSet::new();
         let directories = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
-        for server in directories.filter(|path| !path.ends_with(WORKER)) {
+        for server in directories.filter(|path| !path.ends_with(WORKER) && !path.ends_with(REPOSITORY)) {
             let disk = RocksDisk::open(&server.join("data")).unwrap();
             for name in disk.list(STATE).unwrap().iter().filter(|name| *name != STATE_POINTER) {
                 let state = disk.open_engine(&format!("{STATE}/{name}"), EngineKind::State).unwrap();

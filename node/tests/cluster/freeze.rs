@@ -1,7 +1,7 @@
 //! Makes the stored data of the newest cluster version. `compat` opens it with every later build.
 //!
 //! Run this once, when the version is complete. It needs root, about four minutes, and the programs
-//! `unshare`, `hostname`, `tar` and `xz`:
+//! `unshare`, `hostname`, `restic`, `tar` and `xz`:
 //!
 //! ```text
 //! cargo test --test system -- --ignored --nocapture the_newest_version_is_frozen
@@ -13,6 +13,7 @@ mod pipelines;
 mod projects;
 mod updates;
 mod version_6;
+mod version_7;
 
 use std::{
     fs,
@@ -124,8 +125,10 @@ async fn the_newest_version_is_frozen() {
     let pipelines = pipelines::waiting(&admin, &user).await;
     let of_project = projects::mall(&admin).await;
     let superseding = version_6::fill(&admin).await;
+    version_7::fill(&admin).await;
     content::members(&admin).await;
     let lost = version_6::worker_is_lost(&admin, cluster.worker(worker)).await;
+    version_7::release_waits(&admin).await;
     machines::store_worker(&mut cluster, worker);
 
     let single = [approved, failed, bound, complete, shared, of_project, lost];
@@ -147,7 +150,7 @@ async fn found() -> Cluster {
     let mut cluster = Cluster::place(3).await;
     let directory = cluster.directory.path().to_owned();
     compat::unpack(1, &directory);
-    let program = under_another_host_name(&directory);
+    let program = in_own_namespaces(&directory);
     for node in &mut cluster.nodes {
         fs::remove_dir_all(directory.join(format!("node-{}/data", node.id))).unwrap();
         node.program.clone_from(&program);
@@ -165,13 +168,17 @@ async fn found() -> Cluster {
     cluster
 }
 
-/// A program that runs nodes in a namespace with another host name. RocksDB writes the name of the host into
-/// its files.
-fn under_another_host_name(directory: &Path) -> PathBuf {
+/// A program that runs nodes in namespaces with another host name, and with the repository of backups at a fixed path.
+/// RocksDB writes the name of the host into its files, and the cluster stores the path of the repository.
+fn in_own_namespaces(directory: &Path) -> PathBuf {
     let path = directory.join("capstan");
     let program = harness::program();
+    let repository = directory.join(compat::REPOSITORY);
+    fs::create_dir(&repository).unwrap();
+    let prepare =
+        format!("hostname capstan && mount --bind {} {}", repository.display(), compat::MOUNTED_REPOSITORY);
     let text = format!(
-        "#!/bin/sh\nexec unshare --uts sh -c 'hostname capstan && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
+        "#!/bin/sh\nexec unshare --uts --mount sh -c '{prepare} && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
         program.display()
     );
     fs::write(&path, text).unwrap();
@@ -233,11 +240,15 @@ async fn answers(admin: &Caller, outputs: &str, requests: &[String]) -> Vec<Reco
     let newest = admin.get("/cluster/v1/events?limit=1").await;
     let newest = newest["events"][0]["id"].as_str().expect("the cluster has events");
 
-    let mut paths: Vec<String> = READS.map(str::to_owned).into();
+    let mut paths: Vec<String> = READS.into_iter().chain(version_7::READS).map(str::to_owned).collect();
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50"));
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50&kind=lrp_update"));
-    let guids =
-        updates::GUIDS.iter().chain(&machines::GUIDS).chain([&projects::GUID]).chain(&version_6::GUIDS);
+    let guids = updates::GUIDS
+        .iter()
+        .chain(&machines::GUIDS)
+        .chain([&projects::GUID])
+        .chain(&version_6::GUIDS)
+        .chain(&version_7::GUIDS);
     paths.extend(guids.map(|guid| format!("/cluster/v1/lrps/{guid}/versions")));
     paths.push(format!("/api/v1/requests/{outputs}/log/{binary}"));
     paths.push(format!("/cluster/v1/requests/{outputs}/jobs/{binary}/output"));
@@ -297,7 +308,7 @@ fn retain(value: &mut Value, is_kept: &dyn Fn(&str) -> bool) {
 }
 
 fn write(target: &Path, directory: &Path, responses: &[Recorded]) {
-    const STORED: [&str; 5] = ["node-1", "node-2", "node-3", compat::WORKER, "restored"];
+    const STORED: [&str; 6] = ["node-1", "node-2", "node-3", compat::WORKER, "restored", compat::REPOSITORY];
     let without_processes = |option: &str| OF_PROCESSES.map(|name| format!("--{option}={name}"));
 
     let mut grep = Command::new("grep");

@@ -135,9 +135,14 @@ pub(super) async fn worker_is_lost(admin: &Caller, worker: &mut Node) -> String 
     admin.done("PUT", &format!("/cluster/v1/lrps/{STRANDED}"), manifest).await;
     reaches(admin, STRANDED, "complete", 1).await;
     let lost = start(admin, "on-worker", json!({})).await;
-    let path = format!("/cluster/v1/requests/{lost}/tries");
-    until("a step that runs on the worker", async || {
-        admin.get(&path).await.as_array()?.iter().any(|it| it["state"] == "RUNNING").then_some(())
+    let path = format!("/cluster/v1/requests/{lost}");
+    // A try counts as running while it is only offered to the worker, and would then wait for another machine.
+    until("the output of a step on the worker", async || {
+        let tries = admin.get(&format!("{path}/tries")).await;
+        let running = tries.as_array()?.iter().find(|job_try| job_try["state"] == "RUNNING")?;
+        let output = format!("{path}/jobs/{}/output", running["job"].as_str()?);
+        let response = admin.call("GET", &output, &[], "").await.ok()?;
+        response.text().contains("started").then_some(())
     })
     .await;
 
