@@ -59,12 +59,13 @@ impl Invariant for WorkersSeeOnlyTheirWork {
 }
 
 impl WorkersSeeOnlyTheirWork {
-    /// The worker that gets work by an event, and a description of that work.
+    /// If `event` gives a try, an instance or a task to a worker, returns that worker and a description of the work.
     fn given_by(&self, event: &Event, after: &State) -> Option<(Incarnation, String)> {
         let as_worker = |machine: Incarnation| after.is_worker(machine.node).then_some(machine);
         match event {
             &Event::Workflow(WorkflowEvent::TryStarted { request, job, try_no, .. }) => {
-                let worker = as_worker(self.claims.of(&self.claims.name(request, job, try_no))?.owner)?;
+                let claim = self.claims.of(&self.claims.name(request, job, try_no))?;
+                let worker = as_worker(claim.owner)?;
                 let step = self.claims.policy(request).frame.as_ref().and_then(|frame| frame.step(job));
                 Some((worker, format!("{:?} {step:?}", self.claims.spec(request, job).bytes)))
             }

@@ -130,7 +130,8 @@ impl Watch {
         };
 
         let Deployment { update, records, failure, .. } = &deployment;
-        self.is_down = deployment.is_down && update.good.is_some_and(|good| good != version);
+        let replaces_good_version = update.good.is_some_and(|good| good != version);
+        self.is_down = deployment.is_down && replaces_good_version;
         self.has_exited = activity(records) == Activity::Exited;
         let awaits_promotion = update.course_of(version) == Course::Waits;
         if deployment.has_succeeded || awaits_promotion {

@@ -170,20 +170,23 @@ fn skewed_clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
 fn filling_disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
     let node_name = format!("node {node}");
-    let (severity, problem) = if free_bytes < reserve_bytes {
-        (3, format!("the disk of {node_name} is full: its work may fail, and the node may stop"))
+    // A worse state includes the milder ones, so that an alert fires again only when the problem gets worse.
+    let (states, problem): (&[&str], _) = if free_bytes < reserve_bytes {
+        (
+            &["fills", "is nearly full", "is full"],
+            format!("the disk of {node_name} is full: its work may fail, and the node may stop"),
+        )
     } else if disk.is_nearly_full() {
-        (2, format!("the disk of {node_name} is nearly full"))
+        (&["fills", "is nearly full"], format!("the disk of {node_name} is nearly full"))
     } else {
         let hours = (*full_in_hours)?;
         if hours >= FULL_IN_HOURS || seen.is_dev_cluster() {
             return None;
         }
         let time_left = Duration::from_secs(hours * 3_600);
-        (1, format!("the disk of {node_name} will be full in {}", words::duration(time_left)))
+        (&["fills"], format!("the disk of {node_name} will be full in {}", words::duration(time_left)))
     };
-    // The finding gets the first `severity` of these facts.
-    let facts = ["fills", "is nearly full", "is full"].map(|state| format!("{path} on {node_name} {state}"));
+    let facts: Vec<String> = states.iter().map(|state| format!("{path} on {node_name} {state}")).collect();
 
     let inodes =
         machines(seen).filter(|(name, _)| *name == node).find_map(|(_, facts)| facts.scarce_inodes.get(path));
@@ -198,11 +201,7 @@ fn filling_disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option
          du -xh{inodes_flag} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
-    Some(
-        Finding::new(Problem::DiskFills, problem, evidence, next)
-            .on_node(node)
-            .with_facts(&facts[..severity]),
-    )
+    Some(Finding::new(Problem::DiskFills, problem, evidence, next).on_node(node).with_facts(facts))
 }
 
 fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Finding> {

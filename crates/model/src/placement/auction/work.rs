@@ -88,7 +88,7 @@ impl AuctionWork {
         Some(Self::of(state, key, actual.tag, &state.lrps.definition_of(desired, actual.version)))
     }
 
-    /// The work of placing an index with this definition, which need not have a record.
+    /// Describes an instance with this definition for an auction. Its index need not exist yet, as in a preview.
     pub fn of(state: &State, key: &ActualKey, tag: ModificationTag, definition: &Definition) -> Self {
         Self {
             item: Item::Instance { key: key.clone(), tag },

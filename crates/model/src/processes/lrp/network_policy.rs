@@ -27,8 +27,8 @@ use crate::{
     placement::assignment::Assignment,
 };
 
-/// The policy for the work of a node; `None` before version 7. A server also gets the scopes of the steps that it runs as
-/// the owner of their requests, which its assignment lacks.
+/// Returns the network policy for the work of a node, or `None` before version 7. It has a scope for each project with
+/// work on the node.
 pub fn of(state: &State, node: NodeId, assignment: &Assignment) -> Option<NetworkPolicy> {
     if !state.allows_on(node, versions::V7) {
         return None;
@@ -41,6 +41,7 @@ pub fn of(state: &State, node: NodeId, assignment: &Assignment) -> Option<Networ
     let mut projects = BTreeSet::from([NO_PROJECT]);
     projects.extend(units.values().map(|unit| &*unit.project));
     projects.extend(assignment.tries.values().filter_map(|assigned| assigned.job.project.as_deref()));
+    // A server also runs steps of the requests that it owns. Its assignment does not list those, so it gets all scopes.
     if !state.is_worker(node) {
         projects.extend(state.auth.policy().projects.iter().map(|(name, _)| &**name));
     }
