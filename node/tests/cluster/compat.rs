@@ -252,6 +252,7 @@ async fn the_stack_rolls_back(caller: &Caller) {
     })
     .await;
     assert_eq!(after["running"], before["record"]["releases"][0]["services"]);
+    release_succeeds(caller, STACK, 3).await;
 }
 
 async fn release_succeeds(caller: &Caller, stack: &str, number: u32) {

@@ -59,6 +59,11 @@ pub fn progress(
     progress.rollback_to = entry.rollback_to;
     progress.failure.clone_from(&entry.failure);
     progress.previous = previous.map(|entry| entry.number);
+    if stored.is_none() && entry.result == ReleaseResult::Unfinished {
+        // The result of a direct rollback is not stored yet, but the summary derives it from the services.
+        let summary = project(state, name)?.summary();
+        progress.result = summary.record.release(number).map_or(entry.result, |derived| derived.result);
+    }
     if let Some(run) = stack.run().filter(|run| run.number == number) {
         progress.stage = Some(run.stage);
         progress.abandoned = run.is_abandoned;
