@@ -187,7 +187,7 @@ async fn errors_say_why_a_script_cannot_run() {
     discover(&jobs, &executor_of(&world), &mut types).unwrap();
     for name in ["direct", "env"] {
         let error = types.get(name).unwrap().create(args("{}")).await.unwrap_err().to_string();
-        assert!(error.ends_with("the script has Windows line ends (CR LF); save it with LF"), "{error}");
+        assert!(error.ends_with("the script has Windows line endings (CR LF); save it with LF"), "{error}");
     }
     let call =
         CreateCall { job: JobId(*b"aaaa"), job_type: "plain".into(), name: "n".into(), args: args("{}") };

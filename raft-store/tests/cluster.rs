@@ -104,7 +104,7 @@ async fn a_voter_with_data_keeps_the_founder_from_founding() {
     for node in [1, 2, 3] {
         cluster.up(node).await;
     }
-    until("the answer to the founder", || cluster.net.non_empty_replies() > 0).await;
+    until("the response to the bootstrapping node", || cluster.net.non_empty_replies() > 0).await;
     // Bootstrapping a cluster takes a third of this time.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.net.non_empty_replies(), 1, "the founder calls only once");

@@ -297,7 +297,7 @@ impl RequestClient {
         if self.is_trimmed(&id, &response) {
             return;
         }
-        let Some(request) = self.parse_or_report::<RequestBody>("a look at a request", &response) else {
+        let Some(request) = self.parse_or_report::<RequestBody>("a read of a request", &response) else {
             return;
         };
 
@@ -360,7 +360,7 @@ impl RequestClient {
         if self.is_trimmed(&id, &response) {
             return;
         }
-        let Some(log) = self.parse_or_report::<Vec<JobLogEntry>>("a look at a log", &response) else {
+        let Some(log) = self.parse_or_report::<Vec<JobLogEntry>>("a read of a log", &response) else {
             return;
         };
         let mut tries: Vec<_> = log.iter().map(|entry| (&entry.job_id, entry.try_no)).collect();

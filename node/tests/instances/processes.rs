@@ -79,7 +79,7 @@ async fn an_instance_that_cannot_start_crashes_with_the_reason() {
     let no_interpreter = |path: &str, name: &str| {
         format!("fork/exec {path}: no such file or directory: its interpreter \"{name}\" is missing")
     };
-    let line_ends = ": the script has Windows line ends (CR LF); save it with LF";
+    let line_endings = ": the script has Windows line endings (CR LF); save it with LF";
     let missing = |run: Run| unwatched(action(ActionKind::Run(run)));
     let ActionKind::Run(run) = script("true").kinds.remove(0) else { panic!("no run") };
     let cases = [
@@ -97,7 +97,7 @@ async fn an_instance_that_cannot_start_crashes_with_the_reason() {
         ),
         (
             missing(Run { path: (&*from_windows).into(), ..run.clone() }),
-            no_interpreter(&from_windows, "/bin/sh\\r") + line_ends,
+            no_interpreter(&from_windows, "/bin/sh\\r") + line_endings,
         ),
         (
             missing(Run { path: "no-such-program".into(), ..run.clone() }),

@@ -275,7 +275,7 @@ impl ControlClient {
                 && !(has_args && are_args_refused(response.status()))
                 && !self.caller.is_trimmed(&id, &response)
             {
-                self.caller.parse_or_report::<RequestPlan>("a look at how to go on", &response);
+                self.caller.parse_or_report::<RequestPlan>("a preview of a retry", &response);
             }
             return;
         }
@@ -332,7 +332,7 @@ impl ControlClient {
         if self.caller.is_trimmed(id, &response) {
             return None;
         }
-        let detail: RequestDetail = self.caller.parse_or_report("a look at a request", &response)?;
+        let detail: RequestDetail = self.caller.parse_or_report("a read of a request", &response)?;
         let ends = [State::Complete, State::Fail, State::Stopped];
         if let Some(end) = ends.into_iter().find(|end| end.name() == detail.state) {
             self.caller.note_end(place, end);

@@ -85,7 +85,8 @@ fn run(SecondStage { plan, enter_listener, listeners, bridges }: SecondStage<'_>
         return offers::compare(plan).map(|()| 0);
     }
     let template = Template::new(&plan.launch)?;
-    let (default_user, default_dir) = ("", "");
+    let default_user = "";
+    let default_dir = "";
     let identity = template.resolve_identity(&mounts::mount_root(plan)?, default_user, default_dir)?;
     let binds = bundle::prepare(plan, &identity)?;
     let sockets = plan.launch.sockets.clone();

@@ -102,7 +102,7 @@ pub fn not_executable(program: &Path) -> String {
 /// interpreter's name.
 pub fn crlf_script_error(program: &Path) -> Option<&'static str> {
     let has_crlf = interpreter(program)?.ends_with('\r');
-    has_crlf.then_some("the script has Windows line ends (CR LF); save it with LF")
+    has_crlf.then_some("the script has Windows line endings (CR LF); save it with LF")
 }
 
 /// Whether a file is a script with a `#!` line.
@@ -149,7 +149,7 @@ mod tests {
                 b"#!/bin/sh\r\necho\r\n",
                 Errno::ENOENT,
                 Some(
-                    "its interpreter \"/bin/sh\\r\" is missing: the script has Windows line ends (CR LF); save it with LF",
+                    "its interpreter \"/bin/sh\\r\" is missing: the script has Windows line endings (CR LF); save it with LF",
                 ),
             ),
             (b"#! /no/python3 -u\n", Errno::ENOENT, Some("its interpreter \"/no/python3\" is missing")),
