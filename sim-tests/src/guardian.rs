@@ -260,7 +260,7 @@ impl Guardian {
         if paused_for.is_zero() {
             return;
         }
-        sometimes!("a machine stands still while processes run on it", self.has_running_jobs());
+        sometimes!("a machine is paused while processes run on it", self.has_running_jobs());
         for (_, child) in self.register.all_running_mut() {
             child.ends_at += paused_for;
             child.kill_at = child.kill_at.map(|at| at + paused_for);

@@ -218,7 +218,7 @@ impl Net {
             loop {
                 let Some(wakeup) = self.lock().writer_wakeup_if_full(call) else { break };
                 if tokio::time::timeout(STALLED_MAX, wakeup.notified()).await.is_err() {
-                    sometimes!("a node closes a stream that stands still");
+                    sometimes!("a node closes a stalled stream");
                     return self.answer(node, incarnation_no, |inner| inner.close_writer(call, true));
                 }
             }
