@@ -153,7 +153,14 @@ impl World {
         self.apply(Command::FoundCluster { cluster: ClusterId(1) });
         let cluster = ClusterId(self.draw());
         let key = KeyHash([9; 32]);
-        let new = NewCluster { cluster, node: NodeId(9), key, address: "10.0.0.9:8741".into(), is_held };
+        let new = NewCluster {
+            cluster,
+            node: NodeId(9),
+            key,
+            address: "10.0.0.9:8741".into(),
+            is_held,
+            repository: None,
+        };
         let index = self.state().index() + 1;
         let time = Timestamp(self.secs * 1_000_000_000);
         let entry = Entry::V2 { time, act: Act::NewCluster(Box::new(new)) };

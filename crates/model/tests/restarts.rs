@@ -437,7 +437,7 @@ fn a_new_cluster_waits_for_no_node() {
     let node = NodeId(9);
     let key = KeyHash([9; 32]);
     let address = "10.0.0.9:8741".into();
-    let new = NewCluster { cluster: ClusterId(2), node, key, address, is_held: false };
+    let new = NewCluster { cluster: ClusterId(2), node, key, address, is_held: false, repository: None };
     world.act(Act::NewCluster(Box::new(new)));
     assert!((1..=NODES).all(|node| !world.is_away(node)));
     assert_eq!(instances(world.state()), []);

@@ -335,7 +335,8 @@ async fn a_restored_cluster_of_version_7_opens_and_is_released() {
     a_restored_cluster_is_released(7).await;
 }
 
-/// As after the loss of all machines: the repository and its password are all that is left.
+/// As after the loss of all machines: a copy of the repository and its password are all that is left. The address at
+/// which the old cluster knew the repository leads nowhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stack_returns_from_a_repository_of_version_7() {
     if !require_programs(&["xz", "restic"]) {
@@ -356,11 +357,6 @@ async fn a_stack_returns_from_a_repository_of_version_7() {
     let caller = Caller::of(&directory, node.http);
     caller.sees_a_held_cluster().await;
     let user = User::of(&[node.http]).with_token(&caller.token);
-    // The stored state has the address at which the old cluster knew the repository.
-    let mut enable = user.command(&["backup", "enable", "--no-wait"]);
-    enable.arg(directory.join(REPOSITORY)).env("RESTIC_PASSWORD", REPOSITORY_PASSWORD);
-    let enabled = enable.output().await.unwrap();
-    assert!(enabled.status.success(), "{}", String::from_utf8_lossy(&enabled.stderr));
     user.done(&["cluster", "release"]).await;
     until("a cell that takes work", async || {
         (user.json(&["cell", "ls"]).await[0]["state"] == "open").then_some(())

@@ -176,7 +176,7 @@ pub async fn recover(
             state.apply(&to_logged_entry(&entry)?)
         })?;
         let address = address_of(state.state(), plan.node);
-        let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
+        let new = NewCluster { cluster, node: plan.node, key, address, is_held: false, repository: None };
         cluster = state.begin_cluster(new, now)?;
         Ok(())
     });

@@ -19,6 +19,7 @@ use std::{
 
 use capstan_backup::{BackupError, BackupReader, verify};
 use capstan_model::{
+    backups::RepositoryAccess,
     cluster::members::{KeyHash, free_id},
     ids::{ClusterId, DiskId, NodeId},
     machine::{
@@ -59,6 +60,8 @@ pub struct Restore {
     pub is_held: bool,
     /// The wall clock.
     pub now: Timestamp,
+    /// The repository from which the backup was fetched. The new cluster continues with it.
+    pub repository: Option<RepositoryAccess>,
 }
 
 /// Entries that the old cluster has applied after the backup.
@@ -151,6 +154,7 @@ pub fn restore(
     verify(&mut backup)?;
     backup.rewind().map_err(BackupError::Io)?;
     let backup = BackupReader::new(backup)?;
+    let keys = backup.keys().to_vec();
 
     let log = open_and_lock_log(&**disk)?;
     let term = backup.header().term;
@@ -171,8 +175,9 @@ pub fn restore(
     let secrets = state.state().secrets.clone();
     // Entries after the backup may have a higher term.
     save_vote(&*log, state.term(), node).map_err(failed("write the vote"))?;
-    let Restore { key, address, is_held, now } = wanted;
-    let new = NewCluster { cluster: ClusterId(entropy.u128()), node, key, address, is_held };
+    let Restore { key, address, is_held, now, repository } = wanted;
+    let repository = repository.and_then(|access| access.seal(&secrets, &keys, now, entropy.u128()));
+    let new = NewCluster { cluster: ClusterId(entropy.u128()), node, key, address, is_held, repository };
     let cluster = state.begin_cluster(new, now).map_err(failed("begin the new cluster"))?;
     generation.engine().flush().map_err(failed("sync the state"))?;
     let identity = Identity { cluster: Some(cluster), node, disk: DiskId(entropy.u128()), boot: 0 };

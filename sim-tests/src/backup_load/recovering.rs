@@ -73,7 +73,7 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
 
     // If the log had uncommitted entries, the oracle cannot follow the new cluster, so it is not run.
     let Some(address) = committed_address(old, &plan) else { return };
-    let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
+    let new = NewCluster { cluster, node: plan.node, key, address, is_held: false, repository: None };
     let NodeId(node) = plan.node;
     let bootstrap = Bootstrap { new, now, last: plan.last.index };
     run_new_cluster(old, bootstrap, machine, rng, |oracle| {

@@ -48,6 +48,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
         address: Arc::clone(&endpoint.address),
         is_held: true,
         now: machine.clock.wall(),
+        repository: None,
     };
     let entropy = SimEntropy::new(rng.random());
     let job = RestoreJob { disk: Arc::clone(&machine.disk), wanted, entropy };
@@ -72,8 +73,15 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     }
     sometimes!("a backup is restored with the entries after it", last > backup.index);
 
-    let Restore { key, address, is_held, now } = job.wanted;
-    let new = NewCluster { cluster: restored.cluster, node: restored.node, key, address, is_held };
+    let Restore { key, address, is_held, now, .. } = job.wanted;
+    let new = NewCluster {
+        cluster: restored.cluster,
+        node: restored.node,
+        key,
+        address,
+        is_held,
+        repository: None,
+    };
     let bootstrap = Bootstrap { new, now, last };
     let term = bootstrap.term(old);
     let node = restored.node.0;

@@ -29,7 +29,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{command::handle, store::PolicyRow};
 pub use self::{
     repository::{
-        INTERVAL_DEFAULT, INTERVAL_MAX, INTERVAL_MIN, Repository, RepositoryAccess, check_interval,
+        INTERVAL_DEFAULT, INTERVAL_MAX, INTERVAL_MIN, Repository, RepositoryAccess, SealedAccess,
+        check_interval,
     },
     retention::{DAYS_KEPT, HOURS_KEPT, MONTHS_KEPT},
     store::{Backups, BackupsEvent, SubjectStatus},

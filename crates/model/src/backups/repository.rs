@@ -6,7 +6,11 @@ use capstan_types::cluster::BackupFailure;
 use serde::{Deserialize, Serialize};
 
 use super::BackupRefusal;
-use crate::{machine::encoding::added, secrets::SecretName, time::Timestamp};
+use crate::{
+    machine::encoding::added,
+    secrets::{Key, Secret, SecretName, Secrets},
+    time::Timestamp,
+};
 
 pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(3_600);
 pub const INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -51,11 +55,20 @@ pub struct Repository {
 }
 
 /// All that restic needs. It is the JSON in a managed secret, which no caller and no process can name.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("RepositoryAccess({})", self.public_address())]
 pub struct RepositoryAccess {
     pub address: String,
     pub password: String,
     pub env: BTreeMap<String, String>,
+}
+
+/// A [`RepositoryAccess`] as State keeps it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SealedAccess {
+    /// Without a password.
+    pub address: Arc<str>,
+    pub secret: Arc<Secret>,
 }
 
 impl Repository {
@@ -74,6 +87,25 @@ pub fn check_interval(secs: u64) -> Result<(), BackupRefusal> {
 impl RepositoryAccess {
     pub fn secret_name() -> SecretName {
         SecretName::of_backups("repository")
+    }
+
+    /// Seals it as the next value of its secret in `secrets`. Returns `None` if `keys` lacks the current key.
+    pub fn seal(
+        &self,
+        secrets: &Secrets,
+        keys: &[Key],
+        now: Timestamp,
+        random: u128,
+    ) -> Option<SealedAccess> {
+        let current_key = secrets.current_key()?;
+        let key = keys.iter().find(|key| key.id() == current_key)?;
+        let name = Self::secret_name();
+        let revision = secrets.stored(&name).map_or(0, |old| old.revision) + 1;
+        let json = serde_json::to_vec(self).expect("it has only strings");
+        let nonce = *random.to_be_bytes().first_chunk().expect("a nonce has 12 bytes");
+        let sealed = key.seal(&name, revision, &json, nonce);
+        let secret = Secret { revision, key: current_key, sealed, changed_at: now };
+        Some(SealedAccess { address: self.public_address().into(), secret: Arc::new(secret) })
     }
 
     /// Whether a string names a repository rather than a file.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{AuthCommand, Author},
-    backups::command::BackupsCommand,
+    backups::{SealedAccess, command::BackupsCommand},
     blobs::BlobCommand,
     certificates::CertificateCommand,
     cluster::{
@@ -340,6 +340,9 @@ pub struct NewCluster {
     pub address: Arc<str>,
     /// Whether nothing may run before [`Command::Release`].
     pub is_held: bool,
+    /// The way to the repository of backups, if the content was restored from there. Only its effect is stored.
+    #[serde(skip)]
+    pub repository: Option<SealedAccess>,
 }
 
 /// A command that cannot be encoded or decoded.

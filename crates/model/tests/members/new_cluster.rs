@@ -51,13 +51,27 @@ use crate::{
 /// A restore of a backup on node 4.
 pub(crate) fn restored() -> NewCluster {
     let address = "10.0.0.4:8741".into();
-    NewCluster { cluster: ClusterId(8), node: NodeId(4), key: key(11), address, is_held: true }
+    NewCluster {
+        cluster: ClusterId(8),
+        node: NodeId(4),
+        key: key(11),
+        address,
+        is_held: true,
+        repository: None,
+    }
 }
 
 /// Node 1 has lost nodes 2 and 3.
 pub(super) fn recovered() -> NewCluster {
     let address = "10.0.0.1:8741".into();
-    NewCluster { cluster: ClusterId(9), node: NodeId(1), key: key(1), address, is_held: false }
+    NewCluster {
+        cluster: ClusterId(9),
+        node: NodeId(1),
+        key: key(1),
+        address,
+        is_held: false,
+        repository: None,
+    }
 }
 
 fn begin(secs: u64, new: NewCluster) -> Entry {

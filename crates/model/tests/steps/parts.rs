@@ -309,7 +309,14 @@ fn a_restore_ends_placed_tries_and_frees_the_jobs_that_wait_for_their_host() {
     assert_eq!(running_by_node(&world), [(3, 1)].into());
     let cluster = ClusterId(2);
     let key = KeyHash([9; 32]);
-    let new = NewCluster { cluster, node: NodeId(9), key, address: "new:1".into(), is_held: true };
+    let new = NewCluster {
+        cluster,
+        node: NodeId(9),
+        key,
+        address: "new:1".into(),
+        is_held: true,
+        repository: None,
+    };
     let entry = Entry::V2 { time: world.now(), act: Act::NewCluster(Box::new(new)) };
     world.replica.apply(world.state().index() + 1, &entry);
     assert!(world.state().requests.is_empty(), "both steps have failed with their workspace");

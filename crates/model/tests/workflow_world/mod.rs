@@ -129,6 +129,7 @@ impl World {
             key: KeyHash([1; 32]),
             address: "10.0.0.1:8741".into(),
             is_held,
+            repository: None,
         };
         let index = self.replica.state.index() + 1;
         let time = Timestamp(self.secs * 1_000_000_000);

@@ -89,8 +89,13 @@ fn restore_to(
     backup: &[u8],
     later: Option<LaterEntries<'_>>,
 ) -> Result<RestoredCluster, RestoreError> {
-    let wanted =
-        Restore { key: KeyHash([9; 32]), address: "10.0.0.9:1".into(), is_held: true, now: secs(1_000) };
+    let wanted = Restore {
+        key: KeyHash([9; 32]),
+        address: "10.0.0.9:1".into(),
+        is_held: true,
+        now: secs(1_000),
+        repository: None,
+    };
     restore(disk, Cursor::new(backup), wanted, later, &Drawn::default())
 }
 

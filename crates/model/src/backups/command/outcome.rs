@@ -7,13 +7,14 @@ use capstan_types::cluster::{BackupFailure, BackupJobKind, BackupSubject};
 use super::JobOutcome;
 use crate::{
     backups::{
-        BackupRefusal, BackupsEvent, Repository, SubjectStatus,
+        BackupRefusal, BackupsEvent, Repository, RepositoryAccess, SubjectStatus,
         catalog::{BACKUPS_MAX, BackupRecord, CheckResult, Part, SnapshotId},
         job::{RepositoryJob, RestoreStage},
         restore, retention, subjects,
     },
     machine::{command::NewCluster, event::Event, rejection::Rejection, state::State},
     processes::compose::of_caller,
+    secrets::SecretsEvent,
     time::Timestamp,
 };
 
@@ -214,11 +215,22 @@ pub(super) fn abandon_all(state: &State, reason: &str) -> Vec<Event> {
 
 /// Abandons all jobs and forgets all statuses after a restore or a recovery of the cluster. The new cluster scans the
 /// repository again, which may have later backups. Its own backups share no part with those of the old one.
-pub(crate) fn begin_anew(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
+///
+/// A cluster that was restored from a repository continues with that address and those credentials. The stored ones
+/// may be lost, or lead to the repository of the old cluster, if this one is a trial with a copy.
+pub(crate) fn begin_anew(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
     let Some(repository) = state.backups.repository() else { return Vec::new() };
+    let mut events = abandon_all(state, "the cluster was restored or recovered during this job");
+
     let enabled_at = repository.enabled_at.map(|_| state.log_time());
-    let repository =
+    let mut repository =
         Repository { is_scanned: false, failure: None, pruned_at: None, enabled_at, ..repository.clone() };
+    if let Some(access) = &new.repository {
+        repository.address = Arc::clone(&access.address);
+        let name = RepositoryAccess::secret_name();
+        events.push(Event::Secrets(SecretsEvent::Put { name, secret: Arc::clone(&access.secret) }));
+    }
+
     let mut changes = vec![BackupsEvent::Repository(Arc::new(repository))];
     changes.extend(
         state
@@ -226,7 +238,6 @@ pub(crate) fn begin_anew(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Eve
             .statuses()
             .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), now: None }),
     );
-    let mut events = abandon_all(state, "the cluster was restored or recovered during this job");
     events.extend(changes.into_iter().map(Event::Backups));
     events
 }

@@ -14,6 +14,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_api::ports::Repositories;
 use capstan_backup::{BackupReader, verify};
 use capstan_client::input::search::quoted;
 use capstan_model::{secrets::Key, time::Timestamp};
@@ -48,18 +49,19 @@ pub(crate) async fn begin(
     disk: RocksDisk,
 ) -> Result<Member, ServerError> {
     let host = config.host.clone().expect("checked: only a node that joins may have no host");
+    let access = restoration.is_repository().then(|| repository::access_of(restoration)).transpose()?;
     let first_member = Restore {
         key: key.hash(),
         address: config.peer_address(&host).into(),
         is_held: true,
         now: SystemClock.wall(),
+        repository: access.clone(),
     };
 
     let mut fetched_backup = None;
-    if restoration.is_repository() {
-        fetched_backup = Some(
-            repository::fetch(restoration, &Restic::new(&config.data, &config.name()), &config.data).await?,
-        );
+    if let Some(access) = access {
+        let restic = Restic::new(&config.data, &config.name());
+        fetched_backup = Some(repository::fetch(restoration, restic.open(access), &config.data).await?);
         // The old tokens may have been lost with the machines.
         for marker in [ADMIN_TOKEN_WANTED, ISOLATION_WANTED] {
             File::create(config.data.join(marker)).map_err(ServerError::data(&config.data))?;

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_api::ports::{Repositories, Repository, RepositoryError};
+use capstan_api::ports::{Repository, RepositoryError};
 use capstan_backup::index::{INDEX_BYTES_MAX, INDEX_FILE, Index, IndexError, IndexedPart, Listing, TAG};
 use capstan_model::{
     backups::{
@@ -23,7 +23,7 @@ use futures::TryStreamExt;
 use ring::digest::{Context, SHA256};
 
 use super::files::format_time;
-use crate::{config::RestoreSource, os::restic::Restic};
+use crate::config::RestoreSource;
 
 const OLDER_BACKUP: &str = "choose an earlier backup with --until TIME";
 
@@ -70,10 +70,12 @@ pub(super) fn access_of(source: &RestoreSource) -> Result<RepositoryAccess, Fetc
     Ok(access)
 }
 
-/// Chooses a backup of the cluster in the restic repository of `source`, and downloads its state into an unlinked
-/// file in `data`.
-pub(super) async fn fetch(source: &RestoreSource, restic: &Restic, data: &Path) -> Result<File, FetchError> {
-    let repository = restic.open(access_of(source)?);
+/// Chooses a backup of the cluster that matches `source`, and downloads its state into an unlinked file in `data`.
+pub(super) async fn fetch(
+    source: &RestoreSource,
+    repository: Arc<dyn Repository>,
+    data: &Path,
+) -> Result<File, FetchError> {
     repository.id().await?;
     let snapshots = repository.list(TAG).await?;
     let listing = Listing::new(snapshots.into_iter().map(|snapshot| (snapshot.id, snapshot.tags)));
