@@ -461,6 +461,24 @@ async fn a_service_waits_for_the_end_of_an_earlier_guardian() {
     assert!(guardian.wait().unwrap().success());
 }
 
+#[test]
+fn a_service_stops_in_order_from_the_moment_that_its_socket_appears() {
+    for _ in 0..50 {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join(SOCKET_FILE);
+        let mut guardian = command(Path::new(PROGRAM), directory.path(), Duration::ZERO).spawn().unwrap();
+        let deadline = Instant::now() + PATIENCE;
+        // A pause between the polls would miss the first microseconds.
+        while !socket.exists() {
+            assert!(Instant::now() < deadline, "the service does not listen");
+        }
+        send(pid_of(&guardian), Signal::SIGTERM);
+        let status = guardian.wait().unwrap();
+        assert!(status.success(), "{status}");
+        assert!(!socket.exists());
+    }
+}
+
 #[tokio::test]
 async fn a_directory_has_one_guardian() {
     let service = Service::patient();

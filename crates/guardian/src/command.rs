@@ -9,7 +9,10 @@
 use std::{
     ffi::{OsStr, OsString},
     fs, io,
-    os::{fd::AsFd, unix::net::UnixStream},
+    os::{
+        fd::AsFd,
+        unix::net::{UnixListener, UnixStream},
+    },
     path::Path,
     process::ExitCode,
     thread,
@@ -20,6 +23,7 @@ use nix::{
     sys::{
         prctl,
         resource::{Resource, setrlimit},
+        signal::SigmaskHow,
     },
     unistd::close,
 };
@@ -101,10 +105,10 @@ fn run_as_child_of_node(data: &Path) -> io::Result<()> {
 /// Claims the data directory, and runs the guardian as a service. Instances wait `node_wait` for the next node.
 fn serve_with(data: &Path, node_wait: Duration) -> io::Result<()> {
     close_inherited()?;
-    let lock = claim(data)?;
+    let (lock, listener) = claim(data)?;
     prepare_process()?;
     let defaults = defaults_of(data)?;
-    let service = Service::listen(&defaults.data, node_wait)?;
+    let service = Service::new(listener, &defaults.data, node_wait)?;
     let event_loop = EventLoop::of_service(defaults, lock, service)?;
     if let Err(error) = Supervisor::of_environment().and_then(|supervisor| supervisor.send("READY=1")) {
         log_line(format_args!("cannot send a message to NOTIFY_SOCKET: {error}"));
@@ -116,11 +120,9 @@ fn serve_with(data: &Path, node_wait: Duration) -> io::Result<()> {
 /// because their disk is dead, and as long as the disk has no room for the lock and the socket. After a failed
 /// start, systemd would not start the node either. Signals still end this process meanwhile, because nothing depends
 /// on it yet.
-fn claim(data: &Path) -> io::Result<Lock> {
+fn claim(data: &Path) -> io::Result<(Lock, UnixListener)> {
     loop {
-        // The listener is dropped at once. It only shows that the disk has room for the socket.
-        let claimed = cleanup::claim(data).and_then(|lock| socket::listen(data).map(|_| lock));
-        match claimed {
+        match try_claim(data) {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
@@ -133,6 +135,18 @@ fn claim(data: &Path) -> io::Result<Lock> {
             claimed => return claimed,
         }
     }
+}
+
+/// Takes the lock, and listens. The signals are blocked before the socket appears, so that a service with a socket
+/// always stops in order.
+fn try_claim(data: &Path) -> io::Result<(Lock, UnixListener)> {
+    let lock = cleanup::claim(data)?;
+    let previous_mask = signals::blocked().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let listener = socket::listen(data);
+    if listener.is_err() {
+        previous_mask.thread_set_mask()?;
+    }
+    Ok((lock, listener?))
 }
 
 /// Continues the work of the binary that ran in this process before.

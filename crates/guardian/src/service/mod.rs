@@ -88,12 +88,15 @@ impl Service {
     /// # Errors
     /// The directory cannot be used.
     pub(crate) fn listen(data: &Path, node_wait: Duration) -> io::Result<Self> {
-        let origin = GuardianCommand::of_this_process()?;
-        let node_listener = NodeListener::new(socket::listen(data)?);
+        Self::new(socket::listen(data)?, data, node_wait)
+    }
+
+    /// As [`Self::listen`], for a caller that listens already.
+    pub(crate) fn new(listener: UnixListener, data: &Path, node_wait: Duration) -> io::Result<Self> {
         Ok(Self {
-            node_listener,
+            node_listener: NodeListener::new(listener),
             data: data.to_owned(),
-            origin,
+            origin: GuardianCommand::of_this_process()?,
             node_wait,
             wait_until: None,
             remaining_wait: None,
