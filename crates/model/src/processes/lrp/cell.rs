@@ -125,6 +125,12 @@ impl UsedResources {
 }
 
 impl Cell {
+    /// Whether its tasks, steps or new instances may call other containers without TLS.
+    pub fn may_call_without_tls(&self) -> bool {
+        let has_plain_guests = self.network.as_ref().is_none_or(|network| network.has_plain_guests);
+        self.rootfs.runs_images() && has_plain_guests
+    }
+
     /// Whether instances and tasks may be placed on the cell.
     pub fn is_available(&self) -> bool {
         !self.silent && !self.evacuating

@@ -48,8 +48,10 @@ pub(super) struct Indexes {
     pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
     /// The addresses of instances. Within a command, both records of an index may have the same.
     pub(super) addresses: OrdSet<(u32, Presence)>,
-    /// The number of records for which [`ActualRecord::has_plain_tunnel`] holds.
+    /// The number of records, stranded ones included, for which [`ActualRecord::has_plain_tunnel`] holds.
     pub(super) plain_tunnels: usize,
+    /// The nodes for whose cells [`Cell::may_call_without_tls`] holds, including nodes that restart.
+    pub(super) plain_nodes: OrdSet<NodeId>,
     /// Desired LRPs by their volumes.
     pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
     pub(super) hosts: HostClaims,
@@ -171,6 +173,8 @@ impl Indexes {
             self.stranded.remove(&before);
         }
         self.stranded.extend(now.and_then(entry));
+        self.plain_tunnels -= usize::from(before.is_some_and(|actual| actual.has_plain_tunnel()));
+        self.plain_tunnels += usize::from(now.is_some_and(|actual| actual.has_plain_tunnel()));
     }
 
     pub(super) fn note_restart(&mut self, node: NodeId, restart: Option<&Restart>) {

@@ -413,6 +413,7 @@ impl Lrps {
             LrpEvent::Restarted { node, now } => {
                 let before = set_or_remove(&mut self.restarts, *node, now.clone());
                 self.indexes.note_restart(*node, now.as_ref());
+                self.index_plain_node(*node);
                 if let Some(sink) = sink {
                     sink.replace(&restart_key(*node), before.as_ref(), now.as_ref());
                 }
@@ -507,9 +508,23 @@ impl Lrps {
         for cell in before.iter().chain(now) {
             self.indexes.note_cell(cell.incarnation, now);
         }
+        self.index_plain_node(node);
         if let Some(sink) = sink {
             sink.replace(&cell_key(node), before.as_deref(), now.map(|now| &**now));
         }
+    }
+
+    /// Updates the index of nodes that may call without TLS. Call it when the cell or the restart of a node changes.
+    fn index_plain_node(&mut self, node: NodeId) {
+        if self.is_plain_node(node) {
+            self.indexes.plain_nodes.insert(node);
+        } else {
+            self.indexes.plain_nodes.remove(&node);
+        }
+    }
+
+    fn is_plain_node(&self, node: NodeId) -> bool {
+        self.cell_on(node).is_some_and(Cell::may_call_without_tls)
     }
 
     /// Rebuilds or drops the [`RolloutCounts`] of an LRP whose update has begun, ended, or got another target
@@ -563,6 +578,8 @@ impl Lrps {
         for (node, restart) in &self.restarts {
             indexes.note_restart(*node, Some(restart));
         }
+        let nodes = self.cells.keys().chain(self.restarts.keys());
+        indexes.plain_nodes = nodes.copied().filter(|node| self.is_plain_node(*node)).collect();
         indexes
     }
 }

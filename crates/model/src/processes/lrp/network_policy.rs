@@ -93,18 +93,14 @@ pub fn can_filter(state: &State, node: NodeId) -> bool {
 /// or node is left that makes such connections.
 pub fn refuses_plain_tunnels(state: &State) -> bool {
     mutant!("plain-tunnels-refused-early", return state.allows(versions::V7));
-    state.allows(versions::V7)
-        && state.lrps.indexes.plain_tunnels == 0
-        && !state.lrps.stranded.values().any(|actual| actual.has_plain_tunnel())
-        && plain_nodes(state).next().is_none()
+    // The assignment of each worker has this result, so it must not scan the cells or the instances.
+    let indexes = &state.lrps.indexes;
+    state.allows(versions::V7) && indexes.plain_tunnels == 0 && indexes.plain_nodes.is_empty()
 }
 
 /// The nodes whose tasks, steps or new instances may call without TLS.
 pub fn plain_nodes(state: &State) -> impl Iterator<Item = NodeId> {
-    let is_plain = |cell: &Cell| cell.network.as_ref().is_none_or(|network| network.has_plain_guests);
-    cells(state)
-        .filter(move |cell| cell.rootfs.runs_images() && is_plain(cell))
-        .map(|cell| cell.incarnation.node)
+    state.lrps.indexes.plain_nodes.iter().copied()
 }
 
 /// Whether the policies of all nodes may differ between two states.
