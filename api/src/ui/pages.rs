@@ -170,55 +170,56 @@ impl Screen {
 
     /// Whether the page may look different after the entries between two states. Comparing is cheap, and most
     /// entries change the data of few pages.
-    pub(super) fn may_differ(&self, before: &State, now: &State) -> bool {
+    pub(super) fn may_differ(&self, before: &State, after: &State) -> bool {
         // The policy decides what the reader may see and do.
-        if now.auth.policy() != before.auth.policy() {
+        if after.auth.policy() != before.auth.policy() {
             return true;
         }
         let requests_changed =
-            || !now.requests.is_unchanged(&before.requests) || now.archive != before.archive;
-        let lrps_changed = || !now.lrps.is_unchanged(&before.lrps);
+            || !after.requests.is_unchanged(&before.requests) || after.archive != before.archive;
+        let lrps_changed = || !after.lrps.is_unchanged(&before.lrps);
         let nodes_changed = || {
             let has_same_workers =
-                now.workers.is_unchanged(&before.workers) && now.labels.is_unchanged(&before.labels);
-            now.nodes != before.nodes || now.members != before.members || !has_same_workers
+                after.workers.is_unchanged(&before.workers) && after.labels.is_unchanged(&before.labels);
+            after.nodes != before.nodes || after.members != before.members || !has_same_workers
         };
         match self {
             Self::Now => {
                 requests_changed()
                     || lrps_changed()
                     || nodes_changed()
-                    || now.triggers != before.triggers
-                    || now.specs != before.specs
+                    || after.triggers != before.triggers
+                    || after.specs != before.specs
             }
             Self::Requests => {
                 // With `?start`, the page lists the requests that the specs define. Its search field also finds the
                 // names of LRPs, tasks and machines.
                 let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());
-                let has_same_names = names(now) == names(before) && now.labels.is_unchanged(&before.labels);
-                requests_changed() || now.specs != before.specs || !has_same_names
+                let has_same_names =
+                    names(after) == names(before) && after.labels.is_unchanged(&before.labels);
+                requests_changed() || after.specs != before.specs || !has_same_names
             }
             Self::Request(id) => {
                 let live = |state: &State| live_request(state, id).map(ptr::from_ref);
-                live(now) != live(before)
+                live(after) != live(before)
             }
             Self::Processes | Self::Process(_) => lrps_changed(),
-            Self::Tasks | Self::Task(_) => !now.tasks.is_unchanged(&before.tasks),
+            Self::Tasks | Self::Task(_) => !after.tasks.is_unchanged(&before.tasks),
             Self::Cluster | Self::Node(_) => nodes_changed() || lrps_changed(),
             Self::ComposeProjects | Self::ComposeProject(_) => {
-                !now.compose.is_unchanged(&before.compose) || !now.backups.is_unchanged(&before.backups)
+                !after.compose.is_unchanged(&before.compose) || !after.backups.is_unchanged(&before.backups)
             }
-            Self::Events => now.history != before.history,
-            Self::Start(_) | Self::Specs => now.specs != before.specs,
+            Self::Events => after.history != before.history,
+            Self::Start(_) | Self::Specs => after.specs != before.specs,
             Self::Variables => {
                 // A deletion changes only the number of variables.
                 let version = |state: &State| (state.variables.revision(), state.variables.len());
-                version(now) != version(before)
+                version(after) != version(before)
             }
-            Self::Triggers => now.triggers != before.triggers || now.specs != before.specs,
-            Self::Secrets => now.secrets != before.secrets || now.specs != before.specs,
-            Self::Volumes => !now.volumes.is_unchanged(&before.volumes),
-            Self::Access => now.auth != before.auth,
+            Self::Triggers => after.triggers != before.triggers || after.specs != before.specs,
+            Self::Secrets => after.secrets != before.secrets || after.specs != before.specs,
+            Self::Volumes => !after.volumes.is_unchanged(&before.volumes),
+            Self::Access => after.auth != before.auth,
         }
     }
 

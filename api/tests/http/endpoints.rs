@@ -164,6 +164,6 @@ async fn a_node_without_a_leader_answers_unless_the_caller_minds() {
         // The idle time grows without an event to wait for.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let now = get(&api, "/cluster/v1/endpoints").await;
-    assert_eq!((&now["names"], &now["index"]), (&before["names"], &before["index"]));
+    let after = get(&api, "/cluster/v1/endpoints").await;
+    assert_eq!((&after["names"], &after["index"]), (&before["names"], &before["index"]));
 }

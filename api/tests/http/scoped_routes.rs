@@ -175,12 +175,12 @@ async fn token(api: &Api, by: &str, roles: &[String]) -> String {
     serde_json::from_str::<Value>(&created.body).unwrap()["token"].as_str().unwrap().to_owned()
 }
 
-fn has_same_objects(before: &State, now: &State) -> bool {
-    (&now.lrps, &now.tasks, &now.volumes, &now.blobs, &now.certificates)
+fn has_same_objects(before: &State, after: &State) -> bool {
+    (&after.lrps, &after.tasks, &after.volumes, &after.blobs, &after.certificates)
         == (&before.lrps, &before.tasks, &before.volumes, &before.blobs, &before.certificates)
-        && (&now.requests, &now.specs, &now.triggers, &now.secrets, &now.variables)
+        && (&after.requests, &after.specs, &after.triggers, &after.secrets, &after.variables)
             == (&before.requests, &before.specs, &before.triggers, &before.secrets, &before.variables)
-        && now.backups == before.backups
+        && after.backups == before.backups
 }
 
 fn word(line: &str) -> (&str, &str) {

@@ -149,10 +149,10 @@ async fn a_failed_version_links_to_its_output_and_has_a_manifest() {
     }
     let link = "href=\"/ui/processes/web?index=1&amp;version=2#output\"";
     let process = page(&node, "/ui/processes/web").await;
-    let now = page(&node, "/ui/").await;
+    let current = page(&node, "/ui/").await;
     check(&process, &["2 of 2 running", link, "href=\"?manifest=2\""]);
     assert!(!process.contains("crashes in the last 24 hours"), "version 1 has not crashed: {process}");
-    check(&now, &[link, "data-dismiss"]);
+    check(&current, &[link, "data-dismiss"]);
     check(&page(&node, "/ui/events").await, &["3 such events in "]);
 
     check(&page(&node, "/ui/processes/web?manifest=2").await, &["name: web\n", "memory_mb: 80\n"]);

@@ -47,14 +47,14 @@ pub(crate) fn keeps_data(lrp: &DesiredLrpCreate, extras: &Extras) -> bool {
 pub(crate) fn gives_up_volume(
     service: &str,
     reachable: &BTreeSet<&str>,
-    now: &Writers<'_>,
+    current: &Writers<'_>,
     later: &Writers<'_>,
 ) -> bool {
     let writes = |all: &Writers<'_>, name: &str, volume: &str| {
         all.get(name).is_some_and(|volumes| volumes.contains(volume))
     };
     let is_taken = |volume: &str| {
-        let shares_already = |taker: &str| writes(now, service, volume) && writes(now, taker, volume);
+        let shares_already = |taker: &str| writes(current, service, volume) && writes(current, taker, volume);
         later.keys().any(|taker| writes(later, taker, volume) && !shares_already(taker))
     };
     capstan_model::mutant!("giver-keeps-running", return false);

@@ -69,13 +69,13 @@ impl Survey {
     /// Whether this survey is still up to date: the stack's running services, stopped services and newest release are
     /// unchanged.
     pub(crate) async fn is_current(&self, client: &Client, project: &str) -> Result<bool, Error> {
-        let now = record::read(client, project).await?;
+        let current = record::read(client, project).await?;
         let newest = |stack_state: &ComposeProject| {
             stack_state.record.releases.last().map(|last| (last.number, last.result))
         };
-        Ok(now.running == self.stack_state.running
-            && now.stopped == self.stack_state.stopped
-            && newest(&now) == newest(&self.stack_state))
+        Ok(current.running == self.stack_state.running
+            && current.stopped == self.stack_state.stopped
+            && newest(&current) == newest(&self.stack_state))
     }
 
     pub(crate) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {

@@ -484,9 +484,9 @@ fn a_drain_ends_no_old_copy_on_another_cell() {
     let new = copies.find(|instance| *instance != old).unwrap();
     world.drain(new.cell.node.0, true);
     settle(&mut world);
-    let now = healthy(&world);
-    let has = [old, new].map(|instance| now.contains_key(&instance.instance_guid));
-    assert_eq!((has, now.len()), ([true, false], 2), "{now:?}");
+    let current = healthy(&world);
+    let has = [old, new].map(|instance| current.contains_key(&instance.instance_guid));
+    assert_eq!((has, current.len()), ([true, false], 2), "{current:?}");
 
     // The version of the old copy is wanted again while its own cell is drained.
     let of = world.of_version();

@@ -331,7 +331,7 @@ fn describe_event(event: &Event) -> String {
         Event::Trigger(event) => format!("{event:?}"),
         Event::Members(event) => format!("{event:?}"),
         Event::NewCluster { cluster, .. } => format!("cluster {} founded with this content", cluster.id),
-        Event::GuardianChanged { node, now } => format!("node {node} has the guardian {now:?}"),
+        Event::GuardianChanged { node, new_value } => format!("node {node} has the guardian {new_value:?}"),
         Event::NodeImpaired { node, is_impaired } => format!("node {node} is impaired: {is_impaired}"),
         Event::BudgetReported { node, bytes_max } => format!("node {node} holds {bytes_max} bytes"),
         Event::Released { .. } => "cluster released".to_owned(),

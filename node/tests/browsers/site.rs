@@ -22,14 +22,14 @@ impl Site {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let leads_to = Arc::new(watch::Sender::new(None));
-        let now = Arc::clone(&leads_to);
+        let current = Arc::clone(&leads_to);
         let serving = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let now = Arc::clone(&now);
+                let current = Arc::clone(&current);
                 tokio::spawn(async move {
                     // Browsers open connections in advance. The name must count at the time of the call.
                     let _ = stream.peek(&mut [0]).await;
-                    let to = *now.borrow();
+                    let to = *current.borrow();
                     // A browser may give up a connection at any time.
                     let _ = match to {
                         Some(to) => pass_on(stream, to).await,

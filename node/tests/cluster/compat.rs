@@ -525,34 +525,34 @@ impl Recorded {
             found.push(format!("the text was {text:?}, and is {:?}", response.text()));
         }
         if let Some(body) = &self.body {
-            let now = serde_json::from_slice(&response.body).unwrap_or_default();
-            compare(body, &now, "", self.may_grow, &mut found);
+            let current = serde_json::from_slice(&response.body).unwrap_or_default();
+            compare(body, &current, "", self.may_grow, &mut found);
         }
         found
     }
 }
 
 /// Collects all members and elements that are missing or have another value. New members are fine.
-fn compare(was: &Value, now: &Value, at: &str, may_grow: bool, found: &mut Vec<String>) {
-    match (was, now) {
-        (Value::Object(was), Value::Object(now)) => {
+fn compare(was: &Value, current: &Value, at: &str, may_grow: bool, found: &mut Vec<String>) {
+    match (was, current) {
+        (Value::Object(was), Value::Object(current)) => {
             for (name, was) in was {
                 let at = format!("{at}/{name}");
-                match now.get(name) {
-                    Some(now) => compare(was, now, &at, may_grow, found),
+                match current.get(name) {
+                    Some(current) => compare(was, current, &at, may_grow, found),
                     None => found.push(format!("{at} was {was}, and is missing")),
                 }
             }
         }
-        (Value::Array(was), Value::Array(now))
-            if was.len() == now.len() || (may_grow && was.len() < now.len()) =>
+        (Value::Array(was), Value::Array(current))
+            if was.len() == current.len() || (may_grow && was.len() < current.len()) =>
         {
-            for (number, (was, now)) in was.iter().zip(now).enumerate() {
-                compare(was, now, &format!("{at}/{number}"), may_grow, found);
+            for (number, (was, current)) in was.iter().zip(current).enumerate() {
+                compare(was, current, &format!("{at}/{number}"), may_grow, found);
             }
         }
-        _ if was == now => {}
-        _ => found.push(format!("{at} was {was}, and is {now}")),
+        _ if was == current => {}
+        _ => found.push(format!("{at} was {was}, and is {current}")),
     }
 }
 

@@ -51,9 +51,9 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
     let still = format!("index 0 still runs on {name} in zone default, until another node runs it");
     assert!(explained.lines().any(|line| line.starts_with(&still)), "{explained}");
 
-    let now = actual(&mut cluster).await;
-    for (before, now) in before.iter().zip(&now) {
-        assert_eq!((now.state, &now.instance_guid), (ActualLrpState::Running, &before.instance_guid));
+    let current = actual(&mut cluster).await;
+    for (before, current) in before.iter().zip(&current) {
+        assert_eq!((current.state, &current.instance_guid), (ActualLrpState::Running, &before.instance_guid));
     }
     for process in &pids_before {
         assert_eq!(kill(Pid::from_raw(*process), None), Ok(()), "nothing healthy is destroyed");

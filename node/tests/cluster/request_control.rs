@@ -54,8 +54,8 @@ async fn an_approval_outlives_its_owner_and_is_decided_through_any_node() {
     cluster.node(owner).kill();
     let other = cluster.others(owner)[0];
     until("another owner", async || {
-        let now = shown(&mut cluster, other, &id).await;
-        now.node.is_some_and(|node| node != owner).then_some(())
+        let current = shown(&mut cluster, other, &id).await;
+        current.node.is_some_and(|node| node != owner).then_some(())
     })
     .await;
     let client = cluster.node(other).client();

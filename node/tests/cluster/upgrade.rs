@@ -178,6 +178,6 @@ async fn replace_by_snapshot(cluster: &mut Cluster, id: u64, program: &Path) {
     node.install(program);
     node.start();
     cluster.all_ready().await;
-    let now = cluster.node(id).logged("installing a snapshot");
-    assert!(now > installed, "node {id} returned by the log alone");
+    let current = cluster.node(id).logged("installing a snapshot");
+    assert!(current > installed, "node {id} returned by the log alone");
 }

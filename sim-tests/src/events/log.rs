@@ -332,9 +332,9 @@ fn task_event(event: &TaskEvent) -> Option<StreamEvent> {
 /// Returns the stream event for a volume that an instance has left behind by moving to another cell, if `event` shows
 /// that.
 fn volume_left_event(event: &Event, committed: &Committed) -> Option<StreamEvent> {
-    let Event::Volume(VolumeEvent { name, now: Some(now) }) = event else { return None };
+    let Event::Volume(VolumeEvent { name, new_value: Some(new_value) }) = event else { return None };
     let was_attached = committed.before.volumes.get(name.as_str()).is_some_and(|before| before.is_attached);
-    (now.was_left && was_attached).then(|| ("lrp", VOLUME_LEFT, json!({ "volume": name.as_str() })))
+    (new_value.was_left && was_attached).then(|| ("lrp", VOLUME_LEFT, json!({ "volume": name.as_str() })))
 }
 
 fn lrp_event(event: &LrpEvent) -> Option<StreamEvent> {

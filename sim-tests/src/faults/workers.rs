@@ -220,12 +220,12 @@ impl Strike {
         let mut before = work_counts();
         loop {
             machines.oracle.next_commit().await;
-            let now = work_counts();
-            if now.iter().zip(before).any(|(now, before)| *now < before) {
+            let after = work_counts();
+            if after.iter().zip(before).any(|(after, before)| *after < before) {
                 sometimes!("a connection breaks between a commit and its response");
                 machines.net.break_pipes(worker);
             }
-            before = now;
+            before = after;
         }
     }
 }

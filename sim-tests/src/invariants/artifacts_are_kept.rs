@@ -32,7 +32,7 @@ impl Invariant for ArtifactsAreKept {
         for event in &committed.events {
             match event {
                 Event::Workflow(event) => self.record(committed, event),
-                Event::Blob(BlobEvent::Blob { id, now: None }) => self.check_removal(committed, *id)?,
+                Event::Blob(BlobEvent::Blob { id, new_value: None }) => self.check_removal(committed, *id)?,
                 _ => {}
             }
         }

@@ -78,15 +78,13 @@ impl AssignmentsAreTrue {
         let mut known = std::mem::take(&mut self.newest);
         for (node, worker) in after.workers.iter() {
             let Some(incarnation) = worker.record.as_ref().map(|record| record.incarnation) else { continue };
-            let then = known.remove(&incarnation).unwrap_or_else(|| Assignment::of(before, incarnation));
-            let now = then.refreshed(after, incarnation);
-            let difference = then.difference(&now);
-            self.newest.insert(incarnation, now);
+            let old = known.remove(&incarnation).unwrap_or_else(|| Assignment::of(before, incarnation));
+            let new = old.refreshed(after, incarnation);
+            let difference = old.difference(&new);
+            self.newest.insert(incarnation, new);
             // A gateway notices a change if the node is among the changed ones, or one of its networks is.
             let is_in_changed_network = || {
-                assignment::changed_networks(before, after)
-                    .iter()
-                    .any(|name| then.networks.contains_key(name))
+                assignment::changed_networks(before, after).iter().any(|name| old.networks.contains_key(name))
             };
             if !difference.is_empty()
                 && !is_in_changed_network()

@@ -69,10 +69,12 @@ fn is_given_up(committed: &Committed, id: &ImageId, image: &StoredImage) -> bool
     missing.retain(|blob| committed.before.blobs.get(*blob).is_none_or(has_no_copy));
     for event in &committed.events {
         match event {
-            Event::Blob(BlobEvent::Image { id: removed, now: None }) if removed == id => break,
-            Event::Blob(BlobEvent::Blob { id: blob, now: Some(now) }) if image.blobs.contains(blob) => {
+            Event::Blob(BlobEvent::Image { id: removed, new_value: None }) if removed == id => break,
+            Event::Blob(BlobEvent::Blob { id: blob, new_value: Some(new_value) })
+                if image.blobs.contains(blob) =>
+            {
                 missing.retain(|other| other != blob);
-                if has_no_copy(now) {
+                if has_no_copy(new_value) {
                     missing.push(*blob);
                 }
             }

@@ -72,7 +72,7 @@ impl Invariant for IncidentsFollowProblems {
                 }
                 Ok(())
             }
-            _ => self.duties.observe(observation, |now| duties(&self.problems, &now.state)),
+            _ => self.duties.observe(observation, |conditions| duties(&self.problems, &conditions.state)),
         }
     }
 }
@@ -99,7 +99,7 @@ impl IncidentsFollowProblems {
                 .map(|(_, reported)| reported);
             let has_new_facts = reported
                 .zip(reason.as_ref())
-                .is_some_and(|(reported, now)| !now.facts.is_subset(&reported.facts));
+                .is_some_and(|(reported, current)| !current.facts.is_subset(&reported.facts));
             if has_new_facts {
                 sometimes!("an incident gets worse");
                 continue;

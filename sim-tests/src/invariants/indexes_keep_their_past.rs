@@ -34,8 +34,8 @@ impl Invariant for IndexesKeepTheirPast {
             Observation::Committed(committed) => {
                 for event in &committed.events {
                     match event {
-                        Event::Volume(VolumeEvent { name, now: Some(now) })
-                            if now.is_attached
+                        Event::Volume(VolumeEvent { name, new_value: Some(new_value) })
+                            if new_value.is_attached
                                 && !may_be_attached(name, &committed.before, &committed.after) =>
                         {
                             return Err(format!("at {}: {event:?}", committed.index));

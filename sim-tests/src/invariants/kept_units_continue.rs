@@ -80,7 +80,7 @@ impl KeptUnitsContinue {
 /// next convergence.
 fn ends_wait_for(events: &[Event], restarting_node: NodeId) -> bool {
     events.iter().any(|event| {
-        matches!(event, Event::Lrp(LrpEvent::Restarted { node, now: None }) if *node == restarting_node)
+        matches!(event, Event::Lrp(LrpEvent::Restarted { node, new_value: None }) if *node == restarting_node)
     })
 }
 

@@ -163,7 +163,7 @@ impl LastCopiesAreKept {
 /// else the state before the entry.
 fn was_unreachable(committed: &Committed, cell: Incarnation) -> bool {
     let last = committed.events.iter().rev().find_map(|event| match event {
-        Event::Lrp(LrpEvent::CellChanged(now)) if now.incarnation == cell => Some(&**now),
+        Event::Lrp(LrpEvent::CellChanged(current)) if current.incarnation == cell => Some(&**current),
         _ => None,
     });
     last.or_else(|| committed.before.lrps.cell_of(cell)).is_some_and(|cell| cell.silent)

@@ -120,7 +120,7 @@ fn with_sorted_env(definition: &Definition) -> Definition {
 /// to that version.
 fn changes_are_explained(committed: &Committed, named: &BTreeSet<&ProcessGuid>) -> Result<(), String> {
     for event in &committed.events {
-        let Event::Lrp(LrpEvent::RolloutChanged { guid, now: Some(after) }) = event else { continue };
+        let Event::Lrp(LrpEvent::RolloutChanged { guid, new_value: Some(after) }) = event else { continue };
         let before = committed.before.lrps.rollout(guid.as_str()).map(|before| before.wanted);
         let has_failed = revert_targets(committed, guid).any(|back_to| back_to == Some(after.wanted));
         if before.is_some_and(|before| before != after.wanted) && !named.contains(guid) && !has_failed {

@@ -35,22 +35,28 @@ impl Invariant for OrdersAreSparing {
             return Err(format!("index {} replaces {keys:?}", committed.index));
         }
         for event in &committed.events {
-            let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
+            let Event::Certificate(CertificateEvent::Host { host, new_value: Some(new_value) }) = event
+            else {
+                continue;
+            };
 
             // After a second failure, a host waits for at least a minute, unless its certificate is about to expire.
             let expires_soon =
                 |it: &IssuedCertificate| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
-            let is_urgent = committed.before.allows(V6) && now.issued.as_ref().is_some_and(expires_soon);
+            let is_urgent =
+                committed.before.allows(V6) && new_value.issued.as_ref().is_some_and(expires_soon);
             // Few runs last long enough to show the attempts that would follow.
-            let retries_soon = now.attempts.as_ref().is_some_and(|attempts| {
+            let retries_soon = new_value.attempts.as_ref().is_some_and(|attempts| {
                 !attempts.is_open && attempts.count > 1 && attempts.next_at.since(at) < MINUTE
             });
             if !is_urgent && retries_soon {
-                return Err(format!("{host} does not back off at {at}: {now:?}"));
+                return Err(format!("{host} does not back off at {at}: {new_value:?}"));
             }
 
             // A new attempt must keep the rate limits, and must not renew a certificate early.
-            let Some(attempts) = now.attempts.as_ref().filter(|attempts| attempts.is_open) else { continue };
+            let Some(attempts) = new_value.attempts.as_ref().filter(|attempts| attempts.is_open) else {
+                continue;
+            };
             let start_times = self.begun.entry(host.clone()).or_default();
             if attempts.count == 1 {
                 start_times.clear();
@@ -67,8 +73,8 @@ impl Invariant for OrdersAreSparing {
             };
             judged();
             let is_too_often = attempts_within(2 * MINUTE) > 3 || attempts_within(60 * MINUTE) > 5;
-            if is_too_often || now.issued.as_ref().is_some_and(needs_no_renewal) {
-                return Err(format!("{host} is ordered at {start_times:?}, and has {now:?}"));
+            if is_too_often || new_value.issued.as_ref().is_some_and(needs_no_renewal) {
+                return Err(format!("{host} is ordered at {start_times:?}, and has {new_value:?}"));
             }
         }
         Ok(())

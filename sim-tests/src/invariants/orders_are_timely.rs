@@ -38,11 +38,14 @@ impl Invariant for OrdersAreTimely {
             return Ok(());
         }
         for event in &committed.events {
-            let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
-            let failed = now.attempts.as_ref().filter(|attempts| !attempts.is_open);
+            let Event::Certificate(CertificateEvent::Host { host, new_value: Some(new_value) }) = event
+            else {
+                continue;
+            };
+            let failed = new_value.attempts.as_ref().filter(|attempts| !attempts.is_open);
             let Some((attempts, retry_after)) = failed.zip(retry_after_of(host)) else { continue };
             let until_expiry =
-                now.issued.as_ref().map(|it| it.expires_at.since(at)).filter(|left| !left.is_zero());
+                new_value.issued.as_ref().map(|it| it.expires_at.since(at)).filter(|left| !left.is_zero());
             let (wait_min, wait_max) = match until_expiry {
                 // The expiry may shorten the wait, but not below half of the remaining time.
                 Some(until_expiry) => {
@@ -53,7 +56,7 @@ impl Invariant for OrdersAreTimely {
             judged();
             if !(wait_min..=wait_max).contains(&attempts.next_at.since(at)) {
                 return Err(format!(
-                    "at {at} the CA asks {host} to wait for {retry_after:?}, and it has {now:?}"
+                    "at {at} the CA asks {host} to wait for {retry_after:?}, and it has {new_value:?}"
                 ));
             }
         }

@@ -61,13 +61,15 @@ impl SitesStayOnline {
         let remembered = self.hosts.remove(guid);
         let rollouts = before.lrps.rollout(guid.as_str()).zip(after.lrps.rollout(guid.as_str()));
         // A new good version ends the update, so there is nothing to restore.
-        let Some((was, now)) = rollouts.filter(|(was, now)| was.good == now.good) else { return Ok(()) };
+        let Some((was, current)) = rollouts.filter(|(was, current)| was.good == current.good) else {
+            return Ok(());
+        };
         let applies = committed.commands.iter().filter(
             |(command, _)| matches!(command, Command::Lrp(LrpCommand::Apply(apply)) if apply.guid == *guid),
         );
         judged();
         let wanted_good_before = was.good == Some(was.wanted);
-        let wants_good_now = now.good == Some(now.wanted);
+        let wants_good_now = current.good == Some(current.wanted);
         let hosts_to_restore = match (wanted_good_before, wants_good_now, applies.count()) {
             // An update begins.
             (true, false, 1) if has_ingress(before) && has_ingress(after) => hosts(before),

@@ -57,7 +57,8 @@ impl Invariant for StepsGetTheirResources {
         // In any other entry, an instance or a task may have started after the step. Then only steps count.
         let has_only_workflow_events =
             committed.events.iter().all(|event| matches!(event, Event::Workflow(_)));
-        let grown = self.taken.iter().filter(|(node, now)| *now > taken_before.get(node).unwrap_or(&0));
+        let grown =
+            self.taken.iter().filter(|(node, current)| *current > taken_before.get(node).unwrap_or(&0));
         for (node, steps_mb) in grown {
             let Some(cell) = state.lrps.cell_on(*node) else { continue };
             let units_mb = if has_only_workflow_events { used(state, cell).memory_mb } else { 0 };

@@ -86,13 +86,15 @@ impl StepsSurvive {
             Event::NodeJoined(joined) => {
                 self.restarting.remove(&joined.node());
             }
-            Event::GuardianChanged { node, now: Some(now) } if now.restarts => {
+            Event::GuardianChanged { node, new_value: Some(new_value) } if new_value.restarts => {
                 self.restarting.insert(*node);
             }
-            Event::GuardianChanged { node, now: Some(_) } => {
+            Event::GuardianChanged { node, new_value: Some(_) } => {
                 self.stopping_until.entry(*node).and_modify(|until| *until = committed.index.min(*until));
             }
-            Event::GuardianChanged { node, now: None } => _ = self.stopping_until.insert(*node, u64::MAX),
+            Event::GuardianChanged { node, new_value: None } => {
+                _ = self.stopping_until.insert(*node, u64::MAX);
+            }
             Event::NodeLeaving { incarnation } if !self.restarting.contains(&incarnation.node) => {
                 self.stopping_until.insert(incarnation.node, u64::MAX);
             }

@@ -62,10 +62,13 @@ impl Invariant for UpdatesKeepCopies {
 fn steady_rollout<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollout> {
     let wanted = committed.before.lrps.rollout(guid.as_str())?.wanted;
     let mut changes = committed.events.iter().filter_map(|event| match event {
-        Event::Lrp(LrpEvent::RolloutChanged { guid: changed, now }) if changed == guid => Some(now),
+        Event::Lrp(LrpEvent::RolloutChanged { guid: changed, new_value }) if changed == guid => {
+            Some(new_value)
+        }
         _ => None,
     });
-    let is_steady = changes.all(|now| now.as_ref().is_some_and(|now| now.wanted == wanted));
+    let is_steady =
+        changes.all(|new_value| new_value.as_ref().is_some_and(|new_value| new_value.wanted == wanted));
     if !is_steady {
         return None;
     }
@@ -124,7 +127,7 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     let before = &committed.before.lrps;
     let after = &committed.after.lrps;
     let rollout_before = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
-    let now = steady_rollout(committed, &key.guid)?;
+    let current = steady_rollout(committed, &key.guid)?;
     let gone = old.instance()?;
     if !after.is_desired(key) || old.stopping().is_some() {
         return None;
@@ -149,18 +152,18 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     }
 
     judged();
-    let is_replaced = new.is_running() && new.version == now.wanted;
+    let is_replaced = new.is_running() && new.version == current.wanted;
     // Beside the canaries, instances may get the good version back. After a failure, the newer copy stays.
-    let is_final = matches!(now.stage, RolloutStage::Rolling | RolloutStage::Complete);
-    if old.version == now.wanted && !is_replaced && is_final {
-        return Some(format!("a copy of the wanted version {} is given up", now.wanted));
+    let is_final = matches!(current.stage, RolloutStage::Rolling | RolloutStage::Complete);
+    if old.version == current.wanted && !is_replaced && is_final {
+        return Some(format!("a copy of the wanted version {} is given up", current.wanted));
     }
 
     let starts_first =
-        [rollout_before.rules, now.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
-    let healthy_for = rollout_before.rules.healthy_for().min(now.rules.healthy_for());
+        [rollout_before.rules, current.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
+    let healthy_for = rollout_before.rules.healthy_for().min(current.rules.healthy_for());
     let was_healthy_for = committed.after.log_time().since(new.since);
-    let must_wait_for_health = starts_first && now.stage != RolloutStage::Halted;
+    let must_wait_for_health = starts_first && current.stage != RolloutStage::Halted;
     let runs_other_version = new.is_running() && new.version != old.version;
     if must_wait_for_health && runs_other_version && was_healthy_for < healthy_for {
         return Some(format!(

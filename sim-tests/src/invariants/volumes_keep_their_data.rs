@@ -111,10 +111,10 @@ impl VolumesKeepTheirData {
 fn check_dropped_records(committed: &Committed) -> Result<(), String> {
     let mut changed = BTreeMap::new();
     for event in &committed.events {
-        let Event::Volume(VolumeEvent { name, now }) = event else { continue };
-        let earlier_in_entry = changed.insert(name, *now);
+        let Event::Volume(VolumeEvent { name, new_value }) = event else { continue };
+        let earlier_in_entry = changed.insert(name, *new_value);
         let before = earlier_in_entry.unwrap_or_else(|| committed.before.volumes.get(name.as_str()).copied());
-        if let (Some(dropped), None) = (before, now)
+        if let (Some(dropped), None) = (before, new_value)
             && !dropped.is_removing
             && !committed.after.is_gone(dropped.node)
         {

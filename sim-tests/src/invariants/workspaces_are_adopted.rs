@@ -45,12 +45,12 @@ impl Invariant for WorkspacesAreAdopted {
                     host: Some(host),
                 }) if host.survives && !host.has_open_offer() => _ = hosts.insert(*request, host.incarnation),
                 Event::Workflow(WorkflowEvent::RequestEnded { request, .. }) => _ = hosts.remove(request),
-                Event::GuardianChanged { node, now: Some(now) } => {
+                Event::GuardianChanged { node, new_value: Some(new_value) } => {
                     // The same guardian serves a new incarnation, so no workspace may remain with the previous one.
                     let previous = committed.before.record(*node).and_then(|record| record.guardian);
-                    let Some(previous) =
-                        previous.filter(|previous| previous.id == now.id && previous.served != now.served)
-                    else {
+                    let Some(previous) = previous.filter(|previous| {
+                        previous.id == new_value.id && previous.served != new_value.served
+                    }) else {
                         continue;
                     };
                     for (request, host) in hosts.iter().filter(|(_, host)| host.node == *node) {

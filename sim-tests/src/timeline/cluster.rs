@@ -47,8 +47,8 @@ fn of_cluster(event: &Event, before: &State) -> Option<String> {
         Event::NewCluster { .. } => "a new cluster begins with the data of the old one".to_owned(),
         Event::Released { .. } => "the restored cluster is released".to_owned(),
         Event::Members(MembersEvent::Changed { node, member }) => of_member(*node, member, before)?,
-        Event::WorkerChanged { node, now } => of_worker(*node, now.as_deref(), before)?,
-        Event::LabelsChanged { node, now: Some(labels) } => of_labels(*node, labels),
+        Event::WorkerChanged { node, new_value } => of_worker(*node, new_value.as_deref(), before)?,
+        Event::LabelsChanged { node, new_value: Some(labels) } => of_labels(*node, labels),
         _ => return None,
     })
 }
@@ -66,9 +66,9 @@ fn of_member(node: NodeId, member: &Member, before: &State) -> Option<String> {
     Some(format!("node {node} {news}"))
 }
 
-/// Describes how the record of a worker has changed from the state `before`. `now` is `None` after its removal.
-fn of_worker(node: NodeId, now: Option<&Worker>, before: &State) -> Option<String> {
-    let news = match (before.workers.get(node), now) {
+/// Describes how the record of a worker has changed from the state `before`. `after` is `None` after its removal.
+fn of_worker(node: NodeId, after: Option<&Worker>, before: &State) -> Option<String> {
+    let news = match (before.workers.get(node), after) {
         (None, Some(_)) => "is admitted as a worker",
         (Some(old), Some(new)) if new.is_revoked && !old.is_revoked => "is locked out",
         (Some(old), Some(new)) if new.is_leaving && !old.is_leaving => "has to leave the cluster",
@@ -84,8 +84,8 @@ fn of_labels(node: NodeId, labels: &Labels) -> String {
     format!("node {node} has the labels name={}{values}{reserved}", labels.name)
 }
 
-fn of_volume(VolumeEvent { name, now }: &VolumeEvent) -> Line {
-    let news = match now {
+fn of_volume(VolumeEvent { name, new_value }: &VolumeEvent) -> Line {
+    let news = match new_value {
         None => "is removed".to_owned(),
         Some(volume) if volume.is_removing => format!("is being removed from node {}", volume.node),
         Some(volume) if volume.transfer.is_some() => format!("is on node {}, and in a transfer", volume.node),

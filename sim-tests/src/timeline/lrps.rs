@@ -46,8 +46,8 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
             };
             instance_line(key, presence, format!("has to stop, because it {cause}"))
         }
-        LrpEvent::Stranded { key, now } => {
-            let news = match now {
+        LrpEvent::Stranded { key, new_value } => {
+            let news = match new_value {
                 Some(actual) => format!("may still run on an unreachable node{}", of_instance(actual)),
                 None => "is no longer expected on an unreachable node".to_owned(),
             };
@@ -58,7 +58,7 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
         }
         LrpEvent::Updated(news) => Line::about(&news.guid, of_update(news)),
         LrpEvent::CellChanged(cell) => Line::context(of_cell(cell, committed)?),
-        LrpEvent::Restarted { node, now } => Line::context(match now {
+        LrpEvent::Restarted { node, new_value } => Line::context(match new_value {
             Some(Restart::Away { .. }) => format!("node {node} announces a restart, and keeps its instances"),
             Some(Restart::Over { kept, lost, .. }) => {
                 format!(

@@ -165,8 +165,8 @@ fn a_day_of_low_load_leaves_nothing_behind_but_what_is_kept_by_promise() {
             }
             let hour = &mut most[usize::try_from(number / 120).expect("24")];
             for node in world.machines.net.nodes() {
-                let now = held(&world, node);
-                *hour = Some(hour.map_or(now, |most: Held| most.max(now)));
+                let current = held(&world, node);
+                *hour = Some(hour.map_or(current, |most: Held| most.max(current)));
             }
         }
         telling.set(Some((most, archived)));

@@ -43,7 +43,8 @@ fn instances_run_on_while_one_node_after_the_other_restarts() {
             world.machines.instances.running().iter().map(|process| process.number).collect()
         };
         let before = processes();
-        let is_anew = |now: &[Incarnation]| now.len() == 3 && now.iter().all(|cell| !cells.contains(cell));
+        let is_anew =
+            |current: &[Incarnation]| current.len() == 3 && current.iter().all(|cell| !cells.contains(cell));
         until(|| is_anew(&cells_in_use(&state()))).await;
         telling.set((before, processes()));
     });

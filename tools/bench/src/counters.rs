@@ -70,7 +70,7 @@ impl Counters {
             log_fsyncs: self.log_fsyncs - before.log_fsyncs,
             state_fsyncs: self.state_fsyncs - before.state_fsyncs,
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
-            switches: self.switches.zip(before.switches).map(|(now, before)| now - before),
+            switches: self.switches.zip(before.switches).map(|(after, before)| after - before),
         }
     }
 }

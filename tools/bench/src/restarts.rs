@@ -134,14 +134,15 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
     ])
 }
 
-/// Returns the entries of `now` whose instances have the same process id as in `before`.
+/// Returns the entries of `after` whose instances have the same process id as in `before`.
 fn with_same_pid(
     before: &BTreeMap<u32, InstanceStatus>,
-    now: &BTreeMap<u32, InstanceStatus>,
+    after: &BTreeMap<u32, InstanceStatus>,
 ) -> BTreeMap<u32, InstanceStatus> {
     let is_same =
         |index: &u32, response: &InstanceStatus| before.get(index).is_some_and(|old| old.pid == response.pid);
-    now.iter()
+    after
+        .iter()
         .filter(|(index, response)| is_same(index, response))
         .map(|(index, response)| (*index, *response))
         .collect()

@@ -38,7 +38,7 @@ impl Invariant for KeptWorkContinues {
 /// means that the node came back before the wait ran out.
 fn has_returned_in_time(committed: &Committed, me: Incarnation) -> bool {
     committed.events.iter().any(|event| match event {
-        Event::Lrp(LrpEvent::Restarted { now: Some(Restart::Over { incarnation, .. }), .. }) => {
+        Event::Lrp(LrpEvent::Restarted { new_value: Some(Restart::Over { incarnation, .. }), .. }) => {
             *incarnation == me
         }
         _ => false,

@@ -61,7 +61,7 @@ impl Invariant for MembersAreUnique {
 
         for event in &committed.events {
             match event {
-                Event::WorkerChanged { node, now: None } => _ = self.forgotten.insert(*node),
+                Event::WorkerChanged { node, new_value: None } => _ = self.forgotten.insert(*node),
                 Event::NodeJoined(joined) if self.forgotten.contains(&joined.node()) => {
                     return Err(format!("at {index}: a forgotten worker has joined: {event:?}"));
                 }

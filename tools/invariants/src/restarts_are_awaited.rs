@@ -43,13 +43,13 @@ impl Invariant for RestartsAreAwaited {
                     self.newest.insert(joined.node(), joined.incarnation);
                     true
                 }
-                Event::Lrp(LrpEvent::Restarted { node, now: Some(Restart::Away { cell, until }) }) => {
+                Event::Lrp(LrpEvent::Restarted { node, new_value: Some(Restart::Away { cell, until }) }) => {
                     let expected = self.end_of_wait(now, cell.incarnation);
                     self.away.insert(*node, (cell.incarnation, *until));
                     judged();
                     *until == expected
                 }
-                Event::Lrp(LrpEvent::Restarted { node, now: next }) => {
+                Event::Lrp(LrpEvent::Restarted { node, new_value: next }) => {
                     let waited = self.away.remove(node);
                     let is_wait_over = waited.is_none_or(|(_, until)| until <= now);
                     let has_returned = next.is_some();

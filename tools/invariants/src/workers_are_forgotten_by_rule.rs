@@ -23,7 +23,7 @@ impl Invariant for WorkersAreForgottenByRule {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
-            let Event::WorkerChanged { node, now: None } = event else { continue };
+            let Event::WorkerChanged { node, new_value: None } = event else { continue };
             let Some(worker) = committed.before.workers.get(*node) else { continue };
             judged();
             if !worker.is_leaving && !is_removed(committed, *node) {
@@ -38,7 +38,7 @@ impl Invariant for WorkersAreForgottenByRule {
 /// Whether this entry marks the worker as leaving, which means that an operator has removed it.
 fn is_removed(committed: &Committed, worker: NodeId) -> bool {
     committed.events.iter().any(|event| match event {
-        Event::WorkerChanged { node, now: Some(now) } => *node == worker && now.is_leaving,
+        Event::WorkerChanged { node, new_value: Some(new_value) } => *node == worker && new_value.is_leaving,
         _ => false,
     })
 }

@@ -91,13 +91,13 @@ fn decision((job, try_no, decision): &(JobId, TryNo, ApprovalRecord)) -> Approva
 
 fn job(detail: &view::RequestDetail, extras: &Extras, place: JobPlace) -> JobState {
     let spec = detail.created.chain.job(place);
-    let now = detail.jobs[place.0 as usize];
+    let current = detail.jobs[place.0 as usize];
     JobState {
         id: spec.id.to_string(),
         name: spec.name.to_string(),
         kind: spec.job_type.to_string(),
-        state: now.state.name().to_owned(),
-        try_no: now.try_no.0,
+        state: current.state.name().to_owned(),
+        try_no: current.try_no.0,
         timeout: extras.policy.try_timeout(place).map(ToString::to_string),
         kept: extras.policy.keeps(place),
     }

@@ -62,8 +62,8 @@ pub(crate) fn detail(detail: &RequestDetail, nodes: &Nodes) -> wire::Request {
 
 pub(crate) fn chain(detail: &RequestDetail) -> wire::JobChain {
     let chain = &detail.created.chain;
-    let jobs = chain.places().zip(&detail.jobs).map(|(place, now)| {
-        let job = job(chain, place, *now);
+    let jobs = chain.places().zip(&detail.jobs).map(|(place, current)| {
+        let job = job(chain, place, *current);
         (job.id.clone(), job)
     });
     let successors =

@@ -205,11 +205,11 @@ impl FailedRelease<'_> {
         let has_kept_running =
             |name: &String| self.deployed.changes.get(name).is_none_or(|change| change.instances != Some(0));
         // Within each chain, a later manifest replaces the earlier one of the same service.
-        let now = writers(earlier().filter(|(name, _)| has_kept_running(name)).chain(applied));
+        let after = writers(earlier().filter(|(name, _)| has_kept_running(name)).chain(applied));
         let later = writers(earlier().chain(restored));
         for step in &mut plan.steps {
-            let reachable = now.get(&*step.service).cloned().unwrap_or_default();
-            step.gives_up_volume = handover::gives_up_volume(&step.service, &reachable, &now, &later);
+            let reachable = after.get(&*step.service).cloned().unwrap_or_default();
+            step.gives_up_volume = handover::gives_up_volume(&step.service, &reachable, &after, &later);
         }
     }
 }

@@ -299,7 +299,8 @@ fn lock(dir: &Path, take: impl FnOnce(&File) -> io::Result<()>) -> io::Result<Op
         taken => taken.map_err(at(dir))?,
     }
     let locked_inode = file.metadata()?.ino();
-    let is_same_directory = none_if_not_found(dir.metadata())?.is_some_and(|now| now.ino() == locked_inode);
+    let is_same_directory =
+        none_if_not_found(dir.metadata())?.is_some_and(|current| current.ino() == locked_inode);
     Ok(is_same_directory.then_some(file))
 }
 

@@ -127,8 +127,9 @@ fn nothing_is_left_whichever_process_is_killed() {
         assert_ne!(entered.end().0, Some(0), "{victim}");
         until("the end of all processes", || processes.iter().all(|(pid, _)| !is_alive(*pid)).then_some(()));
         // The mounts of other tests leave this namespace when their directories are removed.
-        let now = mounts();
-        let added: Vec<&str> = now.lines().filter(|mount| before.lines().all(|old| old != *mount)).collect();
+        let after = mounts();
+        let added: Vec<&str> =
+            after.lines().filter(|mount| before.lines().all(|old| old != *mount)).collect();
         assert!(added.is_empty(), "{victim} left {added:?}");
     }
 }

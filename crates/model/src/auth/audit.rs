@@ -125,10 +125,10 @@ impl AuditRange {
         self.forwarded
     }
 
-    /// Writes the row `now` over this one. There is no row before the first record.
-    pub(super) fn replace_with(self, now: Self, sink: &mut RowSink) {
+    /// Writes the row `new_value` over this one. There is no row before the first record.
+    pub(super) fn replace_with(self, new_value: Self, sink: &mut RowSink) {
         let row = |trail: Self| (trail != Self::default()).then_some(trail);
-        sink.replace(&Key::new(Table::AuditTrail), row(self).as_ref(), row(now).as_ref());
+        sink.replace(&Key::new(Table::AuditTrail), row(self).as_ref(), row(new_value).as_ref());
     }
 }
 
@@ -176,9 +176,9 @@ impl Auth {
 
     /// Records that all audit records before the number `next` have been forwarded.
     pub(crate) fn note_forwarded(&mut self, next: u64, sink: &mut RowSink) {
-        let now = AuditRange { forwarded: next, ..self.trail };
-        self.trail.replace_with(now, sink);
-        self.trail = now;
+        let new_value = AuditRange { forwarded: next, ..self.trail };
+        self.trail.replace_with(new_value, sink);
+        self.trail = new_value;
     }
 
     pub(crate) fn record_denial(&mut self, at: Timestamp, denial: &RecordDenial, sink: &mut RowSink) {

@@ -110,7 +110,7 @@ impl RepositoryJob {
     }
 
     pub(super) fn into_event(self) -> Event {
-        Event::Backups(BackupsEvent::Job { number: self.number, now: Some(Arc::new(self)) })
+        Event::Backups(BackupsEvent::Job { number: self.number, new_value: Some(Arc::new(self)) })
     }
 
     fn changes_data(&self) -> bool {

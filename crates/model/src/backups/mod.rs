@@ -81,8 +81,10 @@ impl BackupRefusal {
 /// The changes of backups that follow from an event. `state` already includes it.
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     let events = match event {
-        Event::Volume(VolumeEvent { name, now: None }) if state.backups.policy(name.as_str()).is_some() => {
-            vec![BackupsEvent::Policy { volume: name.clone(), now: None }]
+        Event::Volume(VolumeEvent { name, new_value: None })
+            if state.backups.policy(name.as_str()).is_some() =>
+        {
+            vec![BackupsEvent::Policy { volume: name.clone(), new_value: None }]
         }
         _ => Vec::new(),
     };

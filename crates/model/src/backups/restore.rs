@@ -303,7 +303,7 @@ pub(super) fn stage(
     let caller = job.caller().ok_or(BackupRefusal::StaleAttempt)?;
     check_rights(state, &caller, &BackupSubject::Volume(name.to_string()))?;
     let volume = transfer::begin_restore(state, name, node, job.number, ticket)?;
-    Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(volume) })])
+    Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), new_value: Some(volume) })])
 }
 
 /// Moves a restore from staging to stopping, and records the instance count of each service before it is stopped. A
@@ -335,8 +335,8 @@ pub(super) fn commit(
     restore.stage = RestoreStage::Committed;
     let mut events = vec![job.into_event()];
     for name in volumes {
-        let now = transfer::commit_restore(state, name, number)?;
-        events.push(Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) }));
+        let new_value = transfer::commit_restore(state, name, number)?;
+        events.push(Event::Volume(VolumeEvent { name: name.clone(), new_value: Some(new_value) }));
     }
     sometimes!("a restore commits several volumes", volumes.len() > 1);
     Ok(events)

@@ -69,10 +69,10 @@ pub struct PolicyRow {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupsEvent {
     Repository(Arc<Repository>),
-    Record { id: SnapshotId, now: Option<Arc<BackupRecord>> },
-    Status { subject: BackupSubject, now: Option<Arc<SubjectStatus>> },
-    Policy { volume: VolumeName, now: Option<Arc<PolicyRow>> },
-    Job { number: u64, now: Option<Arc<RepositoryJob>> },
+    Record { id: SnapshotId, new_value: Option<Arc<BackupRecord>> },
+    Status { subject: BackupSubject, new_value: Option<Arc<SubjectStatus>> },
+    Policy { volume: VolumeName, new_value: Option<Arc<PolicyRow>> },
+    Job { number: u64, new_value: Option<Arc<RepositoryJob>> },
 }
 
 impl Backups {
@@ -165,42 +165,42 @@ impl Backups {
 
     pub(crate) fn evolve(&mut self, event: &BackupsEvent, sink: &mut RowSink) {
         match event {
-            BackupsEvent::Repository(now) => {
-                let before = self.repository.replace(Arc::clone(now));
-                sink.replace(&Key::new(Table::BackupRepository), before.as_ref(), Some(now));
+            BackupsEvent::Repository(new_value) => {
+                let before = self.repository.replace(Arc::clone(new_value));
+                sink.replace(&Key::new(Table::BackupRepository), before.as_ref(), Some(new_value));
             }
-            BackupsEvent::Record { id, now } => {
-                let before = self.set_record(*id, now.clone());
-                sink.replace(&Key::new(Table::Backup).fixed(&id.0), before.as_ref(), now.as_ref());
+            BackupsEvent::Record { id, new_value } => {
+                let before = self.set_record(*id, new_value.clone());
+                sink.replace(&Key::new(Table::Backup).fixed(&id.0), before.as_ref(), new_value.as_ref());
             }
-            BackupsEvent::Status { subject, now } => {
-                let before = set_or_remove(&mut self.statuses, subject.clone(), now.clone());
+            BackupsEvent::Status { subject, new_value } => {
+                let before = set_or_remove(&mut self.statuses, subject.clone(), new_value.clone());
                 let key = Key::new(Table::BackupSubject).text(&subject.to_string());
-                sink.replace(&key, before.as_ref(), now.as_ref());
+                sink.replace(&key, before.as_ref(), new_value.as_ref());
             }
-            BackupsEvent::Policy { volume, now } => {
-                let before = set_or_remove(&mut self.policies, volume.clone(), now.clone());
+            BackupsEvent::Policy { volume, new_value } => {
+                let before = set_or_remove(&mut self.policies, volume.clone(), new_value.clone());
                 sink.replace(
                     &Key::new(Table::BackupPolicy).text(volume.as_str()),
                     before.as_ref(),
-                    now.as_ref(),
+                    new_value.as_ref(),
                 );
             }
-            BackupsEvent::Job { number, now } => {
-                let before = set_or_remove(&mut self.jobs, *number, now.clone());
-                sink.replace(&Key::new(Table::BackupJob).u64(*number), before.as_ref(), now.as_ref());
+            BackupsEvent::Job { number, new_value } => {
+                let before = set_or_remove(&mut self.jobs, *number, new_value.clone());
+                sink.replace(&Key::new(Table::BackupJob).u64(*number), before.as_ref(), new_value.as_ref());
             }
         }
     }
 
     /// Inserts, replaces or removes (`None`) a record, updates the index by subject, and returns the old record.
-    fn set_record(&mut self, id: SnapshotId, now: Option<Arc<BackupRecord>>) -> Option<Arc<BackupRecord>> {
-        let before = set_or_remove(&mut self.records, id, now.clone());
+    fn set_record(&mut self, id: SnapshotId, after: Option<Arc<BackupRecord>>) -> Option<Arc<BackupRecord>> {
+        let before = set_or_remove(&mut self.records, id, after.clone());
         if let Some(before) = &before {
             self.by_subject.remove(&(before.subject.clone(), before.at, id));
         }
-        if let Some(now) = now {
-            self.by_subject.insert((now.subject.clone(), now.at, id));
+        if let Some(after) = after {
+            self.by_subject.insert((after.subject.clone(), after.at, id));
         }
         before
     }
@@ -236,16 +236,16 @@ impl Backups {
             add(BackupsEvent::Repository(Arc::clone(repository)));
         }
         for (id, record) in &self.records {
-            add(BackupsEvent::Record { id: *id, now: Some(Arc::clone(record)) });
+            add(BackupsEvent::Record { id: *id, new_value: Some(Arc::clone(record)) });
         }
         for (subject, status) in &self.statuses {
-            add(BackupsEvent::Status { subject: subject.clone(), now: Some(Arc::clone(status)) });
+            add(BackupsEvent::Status { subject: subject.clone(), new_value: Some(Arc::clone(status)) });
         }
         for (volume, row) in &self.policies {
-            add(BackupsEvent::Policy { volume: volume.clone(), now: Some(Arc::clone(row)) });
+            add(BackupsEvent::Policy { volume: volume.clone(), new_value: Some(Arc::clone(row)) });
         }
         for (number, job) in &self.jobs {
-            add(BackupsEvent::Job { number: *number, now: Some(Arc::clone(job)) });
+            add(BackupsEvent::Job { number: *number, new_value: Some(Arc::clone(job)) });
         }
     }
 }

@@ -44,15 +44,15 @@ impl BlobCommand {
 /// A row was added, changed, or removed (`None`).
 #[derive(Debug, Clone, PartialEq)]
 pub enum BlobEvent {
-    Blob { id: BlobId, now: Option<Arc<Blob>> },
-    Image { id: ImageId, now: Option<Arc<StoredImage>> },
+    Blob { id: BlobId, new_value: Option<Arc<Blob>> },
+    Image { id: ImageId, new_value: Option<Arc<StoredImage>> },
 }
 
 impl BlobEvent {
     pub(super) fn changed(id: BlobId, before: &Blob, change: impl FnOnce(&mut Blob)) -> Self {
-        let mut now = before.clone();
-        change(&mut now);
-        Self::Blob { id, now: Some(Arc::new(now)) }
+        let mut new_value = before.clone();
+        change(&mut new_value);
+        Self::Blob { id, new_value: Some(Arc::new(new_value)) }
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn handle(
             events
         }
         BlobCommand::Expire => {
-            expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent::Blob { id, now: None }).collect()
+            expired(state, at).take(BATCH_BLOBS).map(|id| BlobEvent::Blob { id, new_value: None }).collect()
         }
         BlobCommand::DeclareImage(new) => image_changes::declare(state, at, new)?,
         BlobCommand::RemoveImage(id) => image_changes::remove(state, id)?,

@@ -59,8 +59,9 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
     let is_used = existing.is_some_and(|existing| existing.unused_since.is_none());
     let unused_since = if is_used { None } else { Some(at) };
     let image = StoredImage { architecture: new.architecture.clone(), blobs, pushed_at: at, unused_since };
-    let reserved = to_upload.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
-    Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
+    let reserved =
+        to_upload.into_iter().map(|id| BlobEvent::Blob { id, new_value: Some(Arc::new(Blob::new(at))) });
+    Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), new_value: Some(Arc::new(image)) }]).collect())
 }
 
 /// Removes an image, unless it is in use. An image that lacks blobs can be removed even then, because it may be
@@ -85,8 +86,8 @@ pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
         let retention = state.settings.unused_image_age_max().max(retention_min);
         let was_used = image.unused_since.is_none();
         if is_used != was_used {
-            let now = StoredImage { unused_since: (!is_used).then_some(at), ..image.clone() };
-            events.push(BlobEvent::Image { id: id.clone(), now: Some(Arc::new(now)) });
+            let new_value = StoredImage { unused_since: (!is_used).then_some(at), ..image.clone() };
+            events.push(BlobEvent::Image { id: id.clone(), new_value: Some(Arc::new(new_value)) });
         } else if image.unused_since.is_some_and(|since| state.has_waited(since, retention, at)) {
             sometimes!("an unused image expires");
             expired.insert(id);
@@ -106,6 +107,6 @@ fn removal_events(state: &State, ids: &BTreeSet<&ImageId>) -> Vec<BlobEvent> {
     for shared in kept.iter().flat_map(|(_, image)| &image.blobs) {
         blobs.remove(shared);
     }
-    let images = gone.into_iter().map(|(id, _)| BlobEvent::Image { id: id.clone(), now: None });
-    images.chain(blobs.into_iter().map(|id| BlobEvent::Blob { id, now: None })).collect()
+    let images = gone.into_iter().map(|(id, _)| BlobEvent::Image { id: id.clone(), new_value: None });
+    images.chain(blobs.into_iter().map(|id| BlobEvent::Blob { id, new_value: None })).collect()
 }

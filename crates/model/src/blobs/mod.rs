@@ -159,12 +159,12 @@ impl Blobs {
 
     pub(crate) fn evolve(&mut self, event: &BlobEvent, sink: &mut RowSink) {
         match event {
-            BlobEvent::Blob { id, now } => {
-                sink.replace(&row_key(*id), self.set(*id, now.clone()).as_ref(), now.as_ref());
+            BlobEvent::Blob { id, new_value } => {
+                sink.replace(&row_key(*id), self.set(*id, new_value.clone()).as_ref(), new_value.as_ref());
             }
-            BlobEvent::Image { id, now } => {
-                let before = set_or_remove(&mut self.images, id.clone(), now.clone());
-                sink.replace(&image_key(id), before.as_ref(), now.as_ref());
+            BlobEvent::Image { id, new_value } => {
+                let before = set_or_remove(&mut self.images, id.clone(), new_value.clone());
+                sink.replace(&image_key(id), before.as_ref(), new_value.as_ref());
             }
         }
     }
@@ -213,7 +213,7 @@ impl Blobs {
     }
 
     /// Puts or removes a row, updates the index and the total size, and returns the old row.
-    fn set(&mut self, id: BlobId, now: Option<Arc<Blob>>) -> Option<Arc<Blob>> {
+    fn set(&mut self, id: BlobId, after: Option<Arc<Blob>>) -> Option<Arc<Blob>> {
         let quota_bytes = |blob: &Blob| if blob.is_lost() { 0 } else { id.bytes };
         let before = self.by_id.remove(&id);
         if let Some(before) = &before {
@@ -222,12 +222,12 @@ impl Blobs {
                 self.by_request.remove(&(*request, id));
             }
         }
-        if let Some(now) = now {
-            self.bytes += quota_bytes(&now);
-            for request in &now.requests {
+        if let Some(after) = after {
+            self.bytes += quota_bytes(&after);
+            for request in &after.requests {
                 self.by_request.insert((*request, id));
             }
-            self.by_id.insert(id, now);
+            self.by_id.insert(id, after);
         }
         before
     }

@@ -65,7 +65,7 @@ pub enum CertificateEvent {
     Setup(Arc<Setup>),
     Host {
         host: String,
-        now: Option<Arc<HostRecord>>,
+        new_value: Option<Arc<HostRecord>>,
     },
     /// Of a managed secret, so it is not public.
     Secret(SecretsEvent),
@@ -148,8 +148,11 @@ pub(crate) fn handle(
             let renew_at = if source.is_own() { None } else { Some(at.after(renew_after)) };
             let issued =
                 Some(IssuedCertificate { source: source.clone(), expires_at: *expires_at, renew_at });
-            let now = Some(Arc::new(HostRecord { issued, attempts: None }));
-            vec![pem.put(state, at, host_secret(host))?, CertificateEvent::Host { host: host.clone(), now }]
+            let new_value = Some(Arc::new(HostRecord { issued, attempts: None }));
+            vec![
+                pem.put(state, at, host_secret(host))?,
+                CertificateEvent::Host { host: host.clone(), new_value },
+            ]
         }
         CertificateCommand::Forget { hosts } => {
             // A host may have got a route again since the leader chose it.
@@ -162,8 +165,8 @@ pub(crate) fn handle(
             let Some(issued) = certificates.issued(host).filter(is_targeted) else { return Ok(vec![]) };
             sometimes!("the CA moves a renewal");
             let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
-            let now = Some(Arc::new(HostRecord { issued, ..(*certificates.by_host[host]).clone() }));
-            vec![CertificateEvent::Host { host: host.clone(), now }]
+            let new_value = Some(Arc::new(HostRecord { issued, ..(*certificates.by_host[host]).clone() }));
+            vec![CertificateEvent::Host { host: host.clone(), new_value }]
         }
     })
 }
@@ -197,7 +200,7 @@ fn setup_event(config: Option<&Config>, keys: Option<&PublicKeys>) -> Certificat
 
 fn with_attempts(state: &State, host: &str, attempts: Option<Attempts>) -> CertificateEvent {
     let record = HostRecord { issued: state.certificates.issued(host).cloned(), attempts };
-    CertificateEvent::Host { host: host.to_owned(), now: Some(Arc::new(record)) }
+    CertificateEvent::Host { host: host.to_owned(), new_value: Some(Arc::new(record)) }
 }
 
 fn forget(state: &State, host: &str) -> Vec<CertificateEvent> {
@@ -205,7 +208,7 @@ fn forget(state: &State, host: &str) -> Vec<CertificateEvent> {
     if state.certificates.issued(host).is_some() {
         events.push(delete(host_secret(host)));
     }
-    events.push(CertificateEvent::Host { host: host.to_owned(), now: None });
+    events.push(CertificateEvent::Host { host: host.to_owned(), new_value: None });
     events
 }
 

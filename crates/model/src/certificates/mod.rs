@@ -146,9 +146,9 @@ impl Certificates {
                 let old = self.setup.replace(setup.clone());
                 sink.replace(&Key::new(Table::Ingress), old.as_ref(), Some(setup));
             }
-            CertificateEvent::Host { host, now } => {
-                let old = set_or_remove(&mut self.by_host, host.clone(), now.clone());
-                sink.replace(&row_key(host), old.as_ref(), now.as_ref());
+            CertificateEvent::Host { host, new_value } => {
+                let old = set_or_remove(&mut self.by_host, host.clone(), new_value.clone());
+                sink.replace(&row_key(host), old.as_ref(), new_value.as_ref());
             }
             CertificateEvent::Secret(event) => secrets.evolve(event, sink),
         }

@@ -92,7 +92,7 @@ fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
 /// content may have ended since, and its guardian would start it again.
 fn forget_guardians(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
     let known = state.records().filter(|record| record.guardian.is_some());
-    known.map(|record| Event::GuardianChanged { node: record.incarnation.node, now: None }).collect()
+    known.map(|record| Event::GuardianChanged { node: record.incarnation.node, new_value: None }).collect()
 }
 
 /// Whether a worker, whose assignment has this index, still runs the incarnation that a recovery has marked as

@@ -106,10 +106,10 @@ impl History {
         self.first = below;
     }
 
-    /// Writes the row `now` over this one. There is no row before the first event.
-    pub(crate) fn replace_with(&self, now: &Self, sink: &mut RowSink) {
+    /// Writes the row `new_value` over this one. There is no row before the first event.
+    pub(crate) fn replace_with(&self, new_value: &Self, sink: &mut RowSink) {
         let row = |history: &Self| (*history != Self::default()).then_some(*history);
-        sink.replace(&Key::new(Table::History), row(self).as_ref(), row(now).as_ref());
+        sink.replace(&Key::new(Table::History), row(self).as_ref(), row(new_value).as_ref());
     }
 }
 

@@ -233,7 +233,7 @@ impl PublicEvent {
             Event::Secrets(SecretsEvent::Deleted { name }) => Self::Secret(SecretNews { name: name.clone(), revision: None }),
             Event::Volume(event) => {
                 let guid = instance::index_that_left(state, event)?.guid;
-                Self::VolumeLeft(VolumeLeft { guid, volume: event.name.clone(), node: event.now?.node })
+                Self::VolumeLeft(VolumeLeft { guid, volume: event.name.clone(), node: event.new_value?.node })
             }
             Event::Lrp(_)
             | Event::Trigger(_)

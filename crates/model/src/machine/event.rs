@@ -51,7 +51,7 @@ pub enum Event {
     },
     GuardianChanged {
         node: NodeId,
-        now: Option<NodeGuardian>,
+        new_value: Option<NodeGuardian>,
     },
     NodeImpaired {
         node: NodeId,
@@ -127,11 +127,11 @@ pub enum Event {
     /// A worker was admitted, changed, or forgotten (`None`). The events of nodes change its record.
     WorkerChanged {
         node: NodeId,
-        now: Option<Arc<Worker>>,
+        new_value: Option<Arc<Worker>>,
     },
     /// A machine got another name or other labels, or was removed (`None`).
     LabelsChanged {
         node: NodeId,
-        now: Option<Arc<Labels>>,
+        new_value: Option<Arc<Labels>>,
     },
 }

@@ -8,9 +8,9 @@ pub(crate) fn diff<'a, K: Ord, V: PartialEq>(
     after: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
     before.diff(after).map(|item| match item {
-        DiffItem::Add(key, now) => (key, None, Some(now)),
-        DiffItem::Update { old: (_, then), new: (key, now) } => (key, Some(then), Some(now)),
-        DiffItem::Remove(key, then) => (key, Some(then), None),
+        DiffItem::Add(key, new) => (key, None, Some(new)),
+        DiffItem::Update { old: (_, old), new: (key, new) } => (key, Some(old), Some(new)),
+        DiffItem::Remove(key, old) => (key, Some(old), None),
     })
 }
 
@@ -18,10 +18,10 @@ pub(crate) fn diff<'a, K: Ord, V: PartialEq>(
 pub(crate) fn set_or_remove<K: Ord + Clone, V: Clone>(
     map: &mut OrdMap<K, V>,
     key: K,
-    now: Option<V>,
+    new_value: Option<V>,
 ) -> Option<V> {
-    match now {
-        Some(now) => map.insert(key, now),
+    match new_value {
+        Some(new_value) => map.insert(key, new_value),
         None => map.remove(&key),
     }
 }

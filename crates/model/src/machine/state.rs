@@ -418,8 +418,8 @@ impl State {
             Event::NodeLeaving { incarnation } => {
                 nodes::evolve(self, incarnation.node, sink, |record| record.leaving = true);
             }
-            Event::GuardianChanged { node, now } => {
-                nodes::evolve(self, *node, sink, |record| record.guardian = *now);
+            Event::GuardianChanged { node, new_value } => {
+                nodes::evolve(self, *node, sink, |record| record.guardian = *new_value);
             }
             Event::NodeImpaired { node, is_impaired } => {
                 nodes::evolve(self, *node, sink, |record| record.is_impaired = *is_impaired);
@@ -430,13 +430,13 @@ impl State {
             Event::NodeDrained { node, draining } => {
                 nodes::evolve(self, *node, sink, |record| record.draining = *draining);
             }
-            Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),
-            Event::LabelsChanged { node, now } => {
-                let is_removed = now.is_none();
+            Event::WorkerChanged { node, new_value } => self.workers.evolve(*node, new_value.as_ref(), sink),
+            Event::LabelsChanged { node, new_value } => {
+                let is_removed = new_value.is_none();
                 if is_removed && self.allows(versions::V7) {
                     self.labels.keep_name(*node, sink);
                 }
-                self.labels.evolve(*node, now.as_ref(), sink);
+                self.labels.evolve(*node, new_value.as_ref(), sink);
             }
             Event::SessionEnded { incarnation } => self.sessions.evolve_ended(*incarnation, sink),
             Event::VariablePut { name, value, revision } => {
@@ -524,9 +524,9 @@ impl State {
 }
 
 impl Tick {
-    /// Writes the row `now` over this one. There is no row before the first entry.
-    pub(crate) fn replace_with(&self, now: &Self, sink: &mut RowSink) {
+    /// Writes the row `after` over this one. There is no row before the first entry.
+    pub(crate) fn replace_with(&self, after: &Self, sink: &mut RowSink) {
         let before = (self.index > 0).then_some(self);
-        sink.replace(&Key::new(Table::Tick), before, Some(now));
+        sink.replace(&Key::new(Table::Tick), before, Some(after));
     }
 }

@@ -16,8 +16,8 @@ impl LiveRequest {
             let (_, earlier_chunk) = earlier_jobs.chunk_at(chunk_start);
             let is_shared = std::ptr::eq(earlier_chunk, chunk);
             if !is_shared {
-                for (at, now) in (chunk_start..).zip(chunk) {
-                    if differs(earlier_jobs.index(at), now) {
+                for (at, after) in (chunk_start..).zip(chunk) {
+                    if differs(earlier_jobs.index(at), after) {
                         changed.push(JobPlace(u32::try_from(at).expect("a chain is bounded")));
                     }
                 }
@@ -79,18 +79,18 @@ mod tests {
     #[test]
     fn changed_jobs_are_found_and_few_others_are_compared() {
         let before = live();
-        let mut now = before.clone();
+        let mut new = before.clone();
         let changed: [u32; 4] = [0, 64, 700, 999];
         for at in changed {
-            now.jobs[at as usize].output_bytes = 1;
+            new.jobs[at as usize].output_bytes = 1;
         }
         let compared = Cell::new(0);
-        let differs = |then: &Job, now: &Job| {
+        let differs = |old: &Job, new: &Job| {
             compared.set(compared.get() + 1);
-            then != now
+            old != new
         };
-        assert_eq!(now.changed_jobs(&before, differs), changed.map(JobPlace));
+        assert_eq!(new.changed_jobs(&before, differs), changed.map(JobPlace));
         assert!(compared.get() < JOBS / 2, "{} jobs were compared", compared.get());
-        assert_eq!(now.changed_jobs(&live(), differs), changed.map(JobPlace), "they need not share memory");
+        assert_eq!(new.changed_jobs(&live(), differs), changed.map(JobPlace), "they need not share memory");
     }
 }

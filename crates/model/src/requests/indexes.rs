@@ -174,10 +174,10 @@ impl Indexes {
         }
     }
 
-    /// Updates `family_bytes` after one member of a family has changed its size from `before` to `now`.
-    pub(super) fn resize_family(&mut self, root: RequestId, before: u64, now: u64) {
-        if before != now {
-            let bytes = self.family_bytes.remove(&root).unwrap_or(0) + now - before;
+    /// Updates `family_bytes` after one member of a family has changed its size from `before` to `after`.
+    pub(super) fn resize_family(&mut self, root: RequestId, before: u64, after: u64) {
+        if before != after {
+            let bytes = self.family_bytes.remove(&root).unwrap_or(0) + after - before;
             if bytes > 0 {
                 self.family_bytes.insert(root, bytes);
             }

@@ -146,7 +146,7 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     if before.control != live.control {
         replace_control(before, live, sink);
     }
-    for place in live.changed_jobs(before, |then, now| then != now) {
+    for place in live.changed_jobs(before, |old, new| old != new) {
         let key = job_key(request, live.chain().job(place).id);
         sink.replace(&key, job_row(before, place), job_row(live, place));
     }
@@ -167,17 +167,17 @@ fn replace_control(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink)
 /// Replaces the rows of the values that differ between two versions of a map.
 fn replace_each<P: Ord + Copy, V: PartialEq + Serialize>(
     before: &OrdMap<P, V>,
-    now: &OrdMap<P, V>,
+    after: &OrdMap<P, V>,
     key: impl Fn(P) -> Key,
     sink: &mut RowSink,
 ) {
-    for item in before.diff(now) {
-        let (place, before, now) = match item {
-            DiffItem::Add(place, now) => (place, None, Some(now)),
-            DiffItem::Update { old: (_, before), new: (place, now) } => (place, Some(before), Some(now)),
+    for item in before.diff(after) {
+        let (place, before, after) = match item {
+            DiffItem::Add(place, after) => (place, None, Some(after)),
+            DiffItem::Update { old: (_, before), new: (place, after) } => (place, Some(before), Some(after)),
             DiffItem::Remove(place, before) => (place, Some(before), None),
         };
-        sink.replace(&key(*place), before, now);
+        sink.replace(&key(*place), before, after);
     }
 }
 

@@ -49,11 +49,11 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
         LrpEvent::Adopted { key, presence, cell } => {
             format!("{} now belongs to {}.{}", name(key, presence), cell.node, cell.boot)
         }
-        LrpEvent::Stranded { key, now } => {
-            format!("{key} is {}stranded", if now.is_some() { "" } else { "no longer " })
+        LrpEvent::Stranded { key, new_value } => {
+            format!("{key} is {}stranded", if new_value.is_some() { "" } else { "no longer " })
         }
         LrpEvent::Prepared { key, version } => format!("{key} has prepared version {version}"),
-        LrpEvent::Restarted { node, now } => match now {
+        LrpEvent::Restarted { node, new_value } => match new_value {
             Some(Restart::Away { until, .. }) => format!("node {node} is away until {} s", until.as_secs()),
             Some(Restart::Over { kept, lost, .. }) => {
                 format!("node {node} is back: kept {kept}, lost {lost}")
@@ -72,14 +72,14 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
         LrpEvent::CellEnded { incarnation } => {
             format!("cell {}.{} ended", incarnation.node, incarnation.boot)
         }
-        LrpEvent::VersionChanged { guid, number, now } => {
-            let now = if now.is_some() { "stored" } else { "dropped" };
-            format!("{guid}: version {number} {now}")
+        LrpEvent::VersionChanged { guid, number, new_value } => {
+            let change = if new_value.is_some() { "stored" } else { "dropped" };
+            format!("{guid}: version {number} {change}")
         }
-        LrpEvent::RolloutChanged { guid, now: None } => format!("{guid}: no update"),
-        LrpEvent::RolloutChanged { guid, now: Some(now) } => {
-            let good = now.good.map_or("none".to_owned(), |good| good.to_string());
-            format!("{guid} leads to version {}, good is {good}: {:?}", now.wanted, now.stage)
+        LrpEvent::RolloutChanged { guid, new_value: None } => format!("{guid}: no update"),
+        LrpEvent::RolloutChanged { guid, new_value: Some(new_value) } => {
+            let good = new_value.good.map_or("none".to_owned(), |good| good.to_string());
+            format!("{guid} leads to version {}, good is {good}: {:?}", new_value.wanted, new_value.stage)
         }
         LrpEvent::Updated(news) => {
             let label = if news.label.is_empty() { String::new() } else { format!(" ({})", news.label) };

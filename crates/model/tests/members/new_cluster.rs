@@ -305,16 +305,16 @@ fn after_a_recovery_the_jobs_of_other_nodes_wait_for_the_end_of_their_leases() {
     assert!(!world.replica.state.is_held());
     assert_eq!(world.present(), [1]);
     world.accept(1, [Command::NodeJoined(joined(1, 2))]);
-    let now = Some(incarnation(1, 2));
+    let current = Some(incarnation(1, 2));
     let [_, second, third] = old;
-    assert_eq!(owners(&world), [now, second, third]);
+    assert_eq!(owners(&world), [current, second, third]);
     let returned = world.propose(1, None, Command::NodeJoined(joined(2, 2)));
     assert_eq!(returned.replies[0].1, removed(2));
 
     let term = world.replica.state.term();
     let lost = [2, 3].map(|node| Command::NodeLost { incarnation: incarnation(node, 1), term });
     world.accept(1, lost);
-    assert_eq!(owners(&world), [now; 3]);
+    assert_eq!(owners(&world), [current; 3]);
 }
 
 #[test]

@@ -193,22 +193,22 @@ impl World {
 
     /// An owner that only checks the changed jobs of its requests misses no change of its work.
     fn check_changed_work(&self, before: &State) {
-        let now = &self.replica.state;
-        for live in now.requests.iter() {
+        let after = &self.replica.state;
+        for live in after.requests.iter() {
             let Some(owner) = live.progress.owner else { continue };
             let work = |state: &State, job: JobId| {
                 let running = state.running_try(owner, live.id(), job);
                 let waiting = state.requests.retry_wait(owner, live.id(), job);
                 (running.map(|running| (running.id, running.job.phase)), waiting)
             };
-            let has_work = live.chain().jobs().iter().any(|spec| work(now, spec.id) != (None, None));
+            let has_work = live.chain().jobs().iter().any(|spec| work(after, spec.id) != (None, None));
             assert_eq!(live.has_work_for(owner), has_work);
             let earlier = before.requests.get(&live.id());
             let changed = earlier.and_then(|earlier| live.work_changed_since(earlier));
             let Some(changed) = changed else { continue };
             for place in live.chain().places().filter(|place| !changed.contains(place)) {
                 let job = live.chain().job(place).id;
-                assert_eq!(work(before, job), work(now, job), "the work of job {job}");
+                assert_eq!(work(before, job), work(after, job), "the work of job {job}");
             }
         }
     }

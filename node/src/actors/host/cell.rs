@@ -211,11 +211,11 @@ impl Cell {
     /// networks.
     fn has_assignment_changed(&self) -> bool {
         let known = &self.assignment;
-        let now = self.link.assignment();
-        let is_same = now.instances.ptr_eq(&known.instances)
-            && now.tasks.ptr_eq(&known.tasks)
-            && now.volumes.ptr_eq(&known.volumes)
-            && now.status == known.status;
+        let current = self.link.assignment();
+        let is_same = current.instances.ptr_eq(&known.instances)
+            && current.tasks.ptr_eq(&known.tasks)
+            && current.volumes.ptr_eq(&known.volumes)
+            && current.status == known.status;
         !is_same
     }
 

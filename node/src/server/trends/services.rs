@@ -88,10 +88,11 @@ impl TrackedService {
         };
         let mut peak = None;
         if let Some(before) = before {
-            let sample_pairs = || lrp.instances.iter().map(|(index, now)| (before.instances.get(index), now));
-            let cpu_ms: u64 = sample_pairs().map(|(before, now)| cpu_ms_between(before, now)).sum();
+            let sample_pairs =
+                || lrp.instances.iter().map(|(index, after)| (before.instances.get(index), after));
+            let cpu_ms: u64 = sample_pairs().map(|(before, after)| cpu_ms_between(before, after)).sum();
             let restarts: u64 =
-                sample_pairs().map(|(before, now)| u64::from(crashes_between(before, now))).sum();
+                sample_pairs().map(|(before, after)| u64::from(crashes_between(before, after))).sum();
             metrics.cpu_ms = before.metrics.cpu_ms + cpu_ms;
             metrics.restarts = before.metrics.restarts + restarts;
 
@@ -117,9 +118,9 @@ fn guid_of(sample: &InstanceSample) -> Option<u128> {
 
 /// Returns the CPU time that an instance has used between two samples. If the instance is new or has been replaced
 /// since `before`, all its CPU time counts.
-fn cpu_ms_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u64 {
-    let Some(usage) = now.usage else { return 0 };
-    match before.filter(|before| guid_of(before) == guid_of(now)) {
+fn cpu_ms_between(before: Option<&InstanceSample>, after: &InstanceSample) -> u64 {
+    let Some(usage) = after.usage else { return 0 };
+    match before.filter(|before| guid_of(before) == guid_of(after)) {
         // Without a cgroup, the CPU time can fall when a process ends.
         Some(before) => before.usage.map_or(0, |earlier| usage.cpu_ms.saturating_sub(earlier.cpu_ms)),
         None => usage.cpu_ms,
@@ -127,12 +128,12 @@ fn cpu_ms_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u64 
 }
 
 /// Returns the number of crashes of an index between two samples, from its crash counter.
-fn crashes_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u32 {
+fn crashes_between(before: Option<&InstanceSample>, after: &InstanceSample) -> u32 {
     match before {
-        None => now.crash_count,
-        Some(before) if now.crash_count > before.crash_count => now.crash_count - before.crash_count,
+        None => after.crash_count,
+        Some(before) if after.crash_count > before.crash_count => after.crash_count - before.crash_count,
         // The count begins again with the first crash after a long healthy time.
-        Some(before) if before.is_running && guid_of(before) != guid_of(now) => now.crash_count,
+        Some(before) if before.is_running && guid_of(before) != guid_of(after) => after.crash_count,
         Some(_) => 0,
     }
 }

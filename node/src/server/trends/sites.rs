@@ -90,11 +90,11 @@ impl Sites {
                 // The first sample has no baseline, because the counters may be of any age.
                 None => None,
             };
-            if let (Some(now), Some((read_minute, before))) = (&reading, &before) {
+            if let (Some(after), Some((read_minute, before))) = (&reading, &before) {
                 let is_recent = minute.saturating_sub(*read_minute) <= 1;
-                self.add_difference(names, now, before, is_recent);
+                self.add_difference(names, after, before, is_recent);
             }
-            latest_readings.insert(proxy, reading.map(|now| (minute, now)).or(before));
+            latest_readings.insert(proxy, reading.map(|after| (minute, after)).or(before));
         }
 
         // A server that has just started may not know the proxies yet.
@@ -115,18 +115,18 @@ impl Sites {
         self.totals.clone()
     }
 
-    /// Adds the growth of each site's counters from `before` to `now` to the totals. If `before` is recent, also adds
+    /// Adds the growth of each site's counters from `before` to `after` to the totals. If `before` is recent, also adds
     /// it to the current minute. Otherwise the growth spans many minutes, and would look like a peak.
     fn add_difference(
         &mut self,
         names: &BTreeSet<String>,
-        now: &ProxyCounters,
+        after: &ProxyCounters,
         before: &ProxyCounters,
         is_recent: bool,
     ) {
         for site in names {
             let of_site = |counters: &ProxyCounters| counters.get(site).copied().unwrap_or_default();
-            let difference = of_site(now).since(of_site(before));
+            let difference = of_site(after).since(of_site(before));
             let add_to = |sums: &mut ProxyCounters| {
                 let sum: &mut SiteCounters = sums.entry(site.clone()).or_default();
                 *sum = sum.plus(difference);

@@ -240,11 +240,12 @@ impl DiskKeeper {
     /// grown most since `before` first.
     fn evict(
         &self,
-        now: &Measurement,
+        after: &Measurement,
         before: &Measurement,
         drivers: Option<&dyn Drivers>,
     ) -> Option<PathBuf> {
-        for (path, TreeSize { bytes, files, .. }) in now.culprits(before, bytes_per_scarce_inode(&self.work))
+        for (path, TreeSize { bytes, files, .. }) in
+            after.culprits(before, bytes_per_scarce_inode(&self.work))
         {
             let reason = format!(
                 "ended to save the disk of its machine: it kept writing outside its volumes \
@@ -283,8 +284,8 @@ mod tests {
         Measurement { space: Space { free, total: 20_000 }, free_inodes: 500, sizes: sizes.collect() }
     }
 
-    fn first(now: &Measurement, before: &Measurement) -> Option<String> {
-        now.culprits(before, 0).first().map(|(path, _)| path.display().to_string())
+    fn first(after: &Measurement, before: &Measurement) -> Option<String> {
+        after.culprits(before, 0).first().map(|(path, _)| path.display().to_string())
     }
 
     #[test]
@@ -305,18 +306,18 @@ mod tests {
 
     #[test]
     fn empty_files_count_when_inodes_are_scarce() {
-        let mut now = measured(900, &[]);
+        let mut after = measured(900, &[]);
         let before = measured(2_000, &[]);
-        now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 110, is_partial: false }));
-        assert_eq!((now.culprits(&before, 0).len(), now.culprits(&before, 10).len()), (0, 1));
+        after.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 110, is_partial: false }));
+        assert_eq!((after.culprits(&before, 0).len(), after.culprits(&before, 10).len()), (0, 1));
     }
 
     #[test]
     fn a_writer_of_files_is_found_although_bytes_were_plentiful_and_its_count_was_partial() {
-        let mut now = measured(0, &[]);
+        let mut after = measured(0, &[]);
         let mut before = measured(18_000, &[]);
         before.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_400, is_partial: true }));
-        now.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_950, is_partial: false }));
-        assert_eq!(now.culprits(&before, 10).len(), 1);
+        after.sizes.insert("sessions".into(), Some(TreeSize { bytes: 0, files: 1_950, is_partial: false }));
+        assert_eq!(after.culprits(&before, 10).len(), 1);
     }
 }

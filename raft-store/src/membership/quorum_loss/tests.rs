@@ -86,7 +86,8 @@ impl Leader {
         let raft = Raft::new(node, config, network, opened.log, opened.machine).await.unwrap();
         raft.initialize(BTreeMap::from([1_u64, 2, 3].map(|id| (id, EmptyNode::default())))).await.unwrap();
         let wait = raft.wait(Some(PATIENCE));
-        let leads = wait.metrics(|now| now.vote.committed && now.last_quorum_acked.is_some(), "it leads");
+        let leads =
+            wait.metrics(|current| current.vote.committed && current.last_quorum_acked.is_some(), "it leads");
         let vote = leads.await.unwrap().vote;
         Self { raft, vote, peers, _directory: directory }
     }

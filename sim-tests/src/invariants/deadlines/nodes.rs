@@ -22,26 +22,33 @@ const SILENT_AFTER_MIN: Duration = Duration::from_secs(3);
 /// A learner gets a vote only after it has reported for this time.
 const STEADY_MIN: Duration = Duration::from_secs(10);
 
-pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
+pub(super) fn duties(conditions: &Conditions) -> Vec<Duty> {
     let mut duties = Vec::new();
-    for record in now.state.records() {
-        duties.extend(silent_node_duties(now, record));
+    for record in conditions.state.records() {
+        duties.extend(silent_node_duties(conditions, record));
     }
-    duties.extend(now.healthy.iter().filter_map(|incarnation| healthy_node_duty(&now.state, *incarnation)));
-    duties.extend(now.state.workers.iter().filter_map(|(node, worker)| worker_duty(now, node, worker)));
-    duties.extend(silent_voter_duty(now));
-    duties.extend(removed_volume_duties(now));
+    duties.extend(
+        conditions
+            .healthy
+            .iter()
+            .filter_map(|incarnation| healthy_node_duty(&conditions.state, *incarnation)),
+    );
+    duties.extend(
+        conditions.state.workers.iter().filter_map(|(node, worker)| worker_duty(conditions, node, worker)),
+    );
+    duties.extend(silent_voter_duty(conditions));
+    duties.extend(removed_volume_duties(conditions));
     duties
 }
 
 /// Returns the duties about a node that sends nothing: the cluster must mark its cell as unreachable, and declare it
 /// lost. A worker has none while the cluster may suspend moves.
-fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
+fn silent_node_duties(conditions: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let node = record.incarnation.node;
-    let is_worker = now.state.is_worker(node);
-    let worker_timing = now.timing.workers();
-    let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
-    let may_be_braked = is_worker && now.may_suspend_moves();
+    let is_worker = conditions.state.is_worker(node);
+    let worker_timing = conditions.timing.workers();
+    let Some(since) = conditions.silent.get(&node.0) else { return Vec::new() };
+    let may_be_braked = is_worker && conditions.may_suspend_moves();
     if record.lost || may_be_braked {
         return Vec::new();
     }
@@ -50,11 +57,14 @@ fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
         let brake_time = worker_timing.unreachable_after();
         (2 * worker_timing.silent_after() + brake_time, worker_timing.lost_after + brake_time)
     } else {
-        (SILENT_AFTER_MIN.max(MISSED_HEARTBEATS * now.timing.node_heartbeat), now.timing.owner_lost_after)
+        (
+            SILENT_AFTER_MIN.max(MISSED_HEARTBEATS * conditions.timing.node_heartbeat),
+            conditions.timing.owner_lost_after,
+        )
     };
     let silence = format!("node {node} has sent nothing since {since:.1?}");
     let mut duties = vec![Duty::new(lost_after, format!("{silence}, and is not declared lost"))];
-    if now.state.lrps.cell_of(record.incarnation).is_some_and(|cell| !cell.silent) {
+    if conditions.state.lrps.cell_of(record.incarnation).is_some_and(|cell| !cell.silent) {
         duties.push(Duty::new(silent_after, format!("{silence}, and its cell counts as reachable")));
     }
     duties
@@ -82,8 +92,8 @@ fn healthy_node_duty(state: &State, incarnation: Incarnation) -> Option<Duty> {
 
 /// Returns a duty if the cluster should have forgotten a worker without work: one that was removed, or one without
 /// volumes that has been absent for `forget_after_hours`.
-fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
-    let state = &now.state;
+fn worker_duty(conditions: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
+    let state = &conditions.state;
     if worker.record.as_ref().is_some_and(|record| has_work(state, record.incarnation)) {
         return None;
     }
@@ -98,7 +108,7 @@ fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> 
     if worker.record.is_none() || has_volumes {
         return None;
     }
-    let is_due = due <= now.wall?;
+    let is_due = due <= conditions.wall?;
     is_due.then(|| {
         Duty::new(AT_ONCE, format!("node {node} was lost for forget_after_hours, but is still listed"))
     })
@@ -115,14 +125,14 @@ fn has_work(state: &State, worker: Incarnation) -> bool {
 
 /// Returns a duty if a voter is unreachable and a learner could take its vote. There is none during a change of voters,
 /// or while the wall clocks disagree, because a node with a wrong clock cannot take a vote.
-fn silent_voter_duty(now: &Conditions) -> Option<Duty> {
-    let ([voters], Some(_)) = (now.voters.as_slice(), now.wall) else { return None };
-    let state = &now.state;
-    let (voter, since) = now.silent.iter().find(|(node, _)| voters.contains(*node))?;
+fn silent_voter_duty(conditions: &Conditions) -> Option<Duty> {
+    let ([voters], Some(_)) = (conditions.voters.as_slice(), conditions.wall) else { return None };
+    let state = &conditions.state;
+    let (voter, since) = conditions.silent.iter().find(|(node, _)| voters.contains(*node))?;
     let is_replaced = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
     let can_vote = |(node, member): &(NodeId, &PresentMember)| {
         let is_available =
-            now.is_node_working(*node) && state.record(*node).is_some_and(NodeRecord::is_available);
+            conditions.is_node_working(*node) && state.record(*node).is_some_and(NodeRecord::is_available);
         !voters.contains(&node.0) && member.role == Role::Any && is_available && !is_replaced(*node)
     };
     let (learner, _) = state.members.present().find(can_vote)?;
@@ -131,9 +141,9 @@ fn silent_voter_duty(now: &Conditions) -> Option<Duty> {
     Some(Duty::new(state.settings.voter_silence_max() + STEADY_MIN, condition))
 }
 
-fn removed_volume_duties(now: &Conditions) -> impl Iterator<Item = Duty> {
-    let removed = now.state.volumes.iter().filter(|(_, volume)| volume.is_removing);
-    let reachable = removed.filter(|(_, volume)| now.is_node_working(volume.node));
+fn removed_volume_duties(conditions: &Conditions) -> impl Iterator<Item = Duty> {
+    let removed = conditions.state.volumes.iter().filter(|(_, volume)| volume.is_removing);
+    let reachable = removed.filter(|(_, volume)| conditions.is_node_working(volume.node));
     reachable.map(|(name, volume)| {
         Duty::new(AT_ONCE, format!("the volume {name} was removed, but node {} still has it", volume.node))
     })

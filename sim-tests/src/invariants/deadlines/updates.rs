@@ -13,13 +13,13 @@ use crate::world::Conditions;
 
 /// Lists the duties of all LRPs: an active update must make progress, a halted one has no duties, and outside an update
 /// replaced copies must stop.
-pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
-    let lrps = &now.state.lrps;
+pub(super) fn duties(conditions: &Conditions) -> Vec<Duty> {
+    let lrps = &conditions.state.lrps;
     let mut duties = Vec::new();
     for desired in lrps.all_desired() {
         let rollout = lrps.rollout(desired.guid.as_str()).map(|rollout| &**rollout);
         match rollout {
-            Some(rollout) if rollout.is_active() => duties.extend(update_duty(now, desired, rollout)),
+            Some(rollout) if rollout.is_active() => duties.extend(update_duty(conditions, desired, rollout)),
             Some(rollout) if rollout.stage == RolloutStage::Halted => {}
             _ => duties.extend(
                 lrps.groups_of(&desired.guid).filter_map(|(key, group)| replaced_copy_duty(key, group)),
@@ -31,12 +31,12 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
 
 /// Returns the duty of an active update: a version that waits must be promoted after `promote_after`, and an update
 /// that makes no progress must fail.
-fn update_duty(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
+fn update_duty(conditions: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
     let guid = &desired.guid;
     let version = rollout.wanted;
     let rules = rollout.rules;
     if let Some(since) = rollout.waits_since {
-        let is_due = since.after(rules.promote_after()?) <= now.log_time;
+        let is_due = since.after(rules.promote_after()?) <= conditions.log_time;
         let condition =
             || format!("version {version} of {guid} has waited for promote_after, and is not promoted");
         return is_due.then(|| Duty::new(AT_ONCE, condition()));
@@ -46,8 +46,8 @@ fn update_duty(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> 
         return None;
     }
     // No deadline applies while the node of one of its instances does not work.
-    let mut records = now.state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
-    if records.any(|(_, actual)| actual.instance().is_some_and(|it| !now.is_working(it.cell))) {
+    let mut records = conditions.state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
+    if records.any(|(_, actual)| actual.instance().is_some_and(|it| !conditions.is_working(it.cell))) {
         return None;
     }
     // A pull and the end of an old copy each reset the limit, and so does a change of the LRP.

@@ -141,8 +141,8 @@ async fn with_memory_growth<T>(processes: &[u32], work: impl Future<Output = T>)
             result = &mut work => Some(result),
             () = sleep(POLL_INTERVAL) => None,
         };
-        for (now, before) in resident()?.iter().zip(&before) {
-            growth_max_mib = growth_max_mib.max(now - before);
+        for (after, before) in resident()?.iter().zip(&before) {
+            growth_max_mib = growth_max_mib.max(after - before);
         }
         if let Some(result) = result {
             return Ok((result, growth_max_mib));

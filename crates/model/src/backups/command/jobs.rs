@@ -41,7 +41,7 @@ pub(super) fn start(
                 let status = SubjectStatus { since: state.log_time(), ..SubjectStatus::default() };
                 events.push(Event::Backups(BackupsEvent::Status {
                     subject: subject.clone(),
-                    now: Some(Arc::new(status)),
+                    new_value: Some(Arc::new(status)),
                 }));
             }
             None
@@ -114,7 +114,7 @@ fn add(state: &State, mut job: RepositoryJob, mut events: Vec<Event>) -> Started
     let repository = Repository { last_job: job.number, ..repository.clone() };
     events.push(Event::Backups(BackupsEvent::Repository(Arc::new(repository))));
     for old in backups.jobs().rev().filter(|job| job.has_ended).skip(ENDED_JOBS_KEPT) {
-        events.push(Event::Backups(BackupsEvent::Job { number: old.number, now: None }));
+        events.push(Event::Backups(BackupsEvent::Job { number: old.number, new_value: None }));
     }
     let output = CommandOutput::BackupJob { number: job.number };
     events.push(job.into_event());

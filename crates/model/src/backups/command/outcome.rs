@@ -65,7 +65,7 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
     if status.as_ref() != state.backups.status(&job.subject) {
         events.push(Event::Backups(BackupsEvent::Status {
             subject: job.subject.clone(),
-            now: status.map(Arc::new),
+            new_value: status.map(Arc::new),
         }));
     }
 
@@ -145,7 +145,7 @@ fn maintenance_event(
 }
 
 pub(super) fn record_event(record: BackupRecord) -> Event {
-    Event::Backups(BackupsEvent::Record { id: record.id, now: Some(Arc::new(record)) })
+    Event::Backups(BackupsEvent::Record { id: record.id, new_value: Some(Arc::new(record)) })
 }
 
 /// Updates the catalog after a scan of the repository: adds the `found` backups that it lacks, and removes the
@@ -159,7 +159,7 @@ pub(super) fn scanned(
         return Err(Rejection::too_many("backups in one repository", BACKUPS_MAX));
     }
     let new = found.iter().filter(|record| state.backups.record(record.id).is_none());
-    let gone = missing.iter().map(|id| Event::Backups(BackupsEvent::Record { id: *id, now: None }));
+    let gone = missing.iter().map(|id| Event::Backups(BackupsEvent::Record { id: *id, new_value: None }));
     Ok(new.cloned().map(record_event).chain(gone).collect())
 }
 
@@ -175,7 +175,7 @@ pub(super) fn tidy(state: &State) -> Vec<Event> {
     }
     // Drop the status of a vanished subject, so that it begins a new lineage if it returns.
     for subject in backups.statuses().map(|(subject, _)| subject).filter(is_vanished) {
-        events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), now: None }));
+        events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), new_value: None }));
     }
     // Keep the policies of missing volumes while a release runs: it sets a policy just before it creates the volume.
     let has_locked_stack = state.compose.iter().any(|(_, stack)| stack.holder().is_some());
@@ -183,7 +183,7 @@ pub(super) fn tidy(state: &State) -> Vec<Event> {
         return events;
     }
     for volume in backups.policies().keys().filter(|name| state.volumes.get(name.as_str()).is_none()) {
-        events.push(Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now: None }));
+        events.push(Event::Backups(BackupsEvent::Policy { volume: volume.clone(), new_value: None }));
     }
     events
 }
@@ -236,7 +236,7 @@ pub(crate) fn begin_anew(state: &State, _: Timestamp, new: &NewCluster) -> Vec<E
         state
             .backups
             .statuses()
-            .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), now: None }),
+            .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), new_value: None }),
     );
     events.extend(changes.into_iter().map(Event::Backups));
     events

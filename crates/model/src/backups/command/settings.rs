@@ -39,18 +39,20 @@ pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejec
         // The user may have fixed the cause, so reset the failure counts. That makes each failed backup due again.
         for (subject, status) in backups.statuses().filter(|(_, status)| status.failure.is_some()) {
             let status = SubjectStatus { failures: 0, ..status.clone() };
-            changes.push(BackupsEvent::Status { subject: subject.clone(), now: Some(Arc::new(status)) });
+            changes
+                .push(BackupsEvent::Status { subject: subject.clone(), new_value: Some(Arc::new(status)) });
         }
     } else {
         if let Some(job) = backups.open_jobs().find(|job| job.kind == BackupJobKind::Restore) {
             return Err(BackupRefusal::Busy { number: job.number, kind: job.kind }.into());
         }
         events.extend(outcome::abandon_all(state, "the cluster has got another repository"));
-        changes.extend(backups.records().map(|record| BackupsEvent::Record { id: record.id, now: None }));
+        changes
+            .extend(backups.records().map(|record| BackupsEvent::Record { id: record.id, new_value: None }));
         changes.extend(
             backups
                 .statuses()
-                .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), now: None }),
+                .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), new_value: None }),
         );
         repository =
             Repository { id: Arc::clone(&enable.id), last_job: repository.last_job, ..Repository::default() };
@@ -88,16 +90,16 @@ pub(super) fn set_policy(
         return Err(Rejection::too_many("volumes with a backup method", VOLUMES_MAX));
     }
     let row = PolicyRow { policy: policy.clone(), has_overrun: false };
-    let now = (row != PolicyRow::default()).then(|| Arc::new(row));
-    Ok(vec![Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now })])
+    let new_value = (row != PolicyRow::default()).then(|| Arc::new(row));
+    Ok(vec![Event::Backups(BackupsEvent::Policy { volume: volume.clone(), new_value })])
 }
 
 /// Records that the pause of these volumes was too short for the copy, so that later backups do not pause them again.
 pub(super) fn note_overrun(state: &State, volumes: &[VolumeName]) -> Vec<Event> {
     let note = |volume: &VolumeName| {
         let policy = state.backups.policy(volume.as_str()).cloned().unwrap_or_default();
-        let now = Some(Arc::new(PolicyRow { policy, has_overrun: true }));
-        Event::Backups(BackupsEvent::Policy { volume: volume.clone(), now })
+        let new_value = Some(Arc::new(PolicyRow { policy, has_overrun: true }));
+        Event::Backups(BackupsEvent::Policy { volume: volume.clone(), new_value })
     };
     volumes.iter().filter(|volume| state.volumes.get(volume.as_str()).is_some()).map(note).collect()
 }

@@ -76,7 +76,7 @@ impl State {
 
 /// Frees the name of a machine that is removed.
 pub(crate) fn remove(state: &State, node: NodeId) -> Option<Event> {
-    state.labels.get(node).map(|_| Event::LabelsChanged { node, now: None })
+    state.labels.get(node).map(|_| Event::LabelsChanged { node, new_value: None })
 }
 
 /// The name for a machine that wants this one, usually its host name. Any string gives a valid name, so that
@@ -138,11 +138,11 @@ fn current_labels(state: &State, node: NodeId) -> Result<Labels, Rejection> {
     Ok(state.labels.get(node).cloned().unwrap_or_else(default_labels))
 }
 
-fn events_if_changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
-    if state.labels.get(node) == Some(&now) {
+fn events_if_changed(state: &State, node: NodeId, new_value: Labels) -> Vec<Event> {
+    if state.labels.get(node) == Some(&new_value) {
         return vec![];
     }
-    vec![Event::LabelsChanged { node, now: Some(Arc::new(now)) }]
+    vec![Event::LabelsChanged { node, new_value: Some(Arc::new(new_value)) }]
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Rejection {

@@ -77,9 +77,9 @@ impl LabelTable {
         self.index.range((Bound::Excluded(last), Bound::Unbounded)).next()
     }
 
-    pub(crate) fn evolve(&mut self, node: NodeId, now: Option<&Arc<Labels>>, sink: &mut RowSink) {
-        let before = self.replace(node, now.cloned());
-        sink.replace(&key(node), before.as_ref(), now);
+    pub(crate) fn evolve(&mut self, node: NodeId, after: Option<&Arc<Labels>>, sink: &mut RowSink) {
+        let before = self.replace(node, after.cloned());
+        sink.replace(&key(node), before.as_ref(), after);
     }
 
     /// Remembers the name of a machine for messages. Call it before the row of the machine is removed.
@@ -96,12 +96,12 @@ impl LabelTable {
     }
 
     /// Inserts, replaces or removes (`None`) the labels of a machine, updates the index, and returns the old labels.
-    fn replace(&mut self, node: NodeId, now: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
+    fn replace(&mut self, node: NodeId, after: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
         let before = self.by_node.remove(&node);
         for entry in before.iter().flat_map(|labels| index_entries(node, labels)) {
             self.index.remove(&entry);
         }
-        if let Some(labels) = now {
+        if let Some(labels) = after {
             self.index.extend(index_entries(node, &labels));
             self.by_node.insert(node, labels);
         }

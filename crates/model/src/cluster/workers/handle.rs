@@ -83,7 +83,7 @@ fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
     let labels = Labels { name, is_reserved: terms.is_reserved, values: terms.labels.clone() };
     let events = vec![
         changed(node, worker),
-        Event::LabelsChanged { node, now: Some(Arc::new(labels)) },
+        Event::LabelsChanged { node, new_value: Some(Arc::new(labels)) },
         Event::Members(MembersEvent::InvitationChanged(Arc::new(invitation.used(at)))),
     ];
     Ok((CommandOutput::Admitted { node }, events))
@@ -154,7 +154,7 @@ fn forget(state: &State, node: NodeId) -> Vec<Event> {
     }
     events.extend(restart::give_up(&state.lrps, node).map(Event::Lrp));
     events.extend(labels::remove(state, node));
-    events.push(Event::WorkerChanged { node, now: None });
+    events.push(Event::WorkerChanged { node, new_value: None });
     events
 }
 
@@ -163,5 +163,5 @@ fn find(state: &State, node: NodeId) -> Result<&Worker, Rejection> {
 }
 
 fn changed(node: NodeId, worker: Worker) -> Event {
-    Event::WorkerChanged { node, now: Some(Arc::new(worker)) }
+    Event::WorkerChanged { node, new_value: Some(Arc::new(worker)) }
 }

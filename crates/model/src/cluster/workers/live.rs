@@ -121,7 +121,7 @@ impl Workers {
     }
 
     /// Inserts, replaces or removes (`None`) a worker, updates the indexes, and returns the old row.
-    fn replace(&mut self, node: NodeId, now: Option<Arc<Worker>>) -> Option<Arc<Worker>> {
+    fn replace(&mut self, node: NodeId, after: Option<Arc<Worker>>) -> Option<Arc<Worker>> {
         let before = self.by_id.remove(&node);
         if let Some(worker) = &before {
             self.by_key.remove(&worker.key);
@@ -129,7 +129,7 @@ impl Workers {
                 self.forgettable.remove(&entry);
             }
         }
-        if let Some(worker) = now {
+        if let Some(worker) = after {
             self.by_key.insert(worker.key, node);
             self.forgettable.extend(forgettable_entry(node, &worker));
             self.by_id.insert(node, worker);

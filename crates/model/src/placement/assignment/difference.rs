@@ -79,10 +79,12 @@ impl Assignment {
             log_collector,
         };
         if mutant!("stop-not-in-difference") {
-            difference
-                .instances
-                .retain(|(_, now)| now.as_ref().is_none_or(|now| now.desired != DesiredState::End));
-            difference.tries.retain(|(_, now)| now.as_ref().is_none_or(|now| !now.stop_requested));
+            difference.instances.retain(|(_, new_value)| {
+                new_value.as_ref().is_none_or(|new_value| new_value.desired != DesiredState::End)
+            });
+            difference.tries.retain(|(_, new_value)| {
+                new_value.as_ref().is_none_or(|new_value| !new_value.stop_requested)
+            });
         }
         difference
     }
@@ -120,11 +122,11 @@ fn changes<K: Ord + Clone, V: Clone + PartialEq>(
     before: &OrdMap<K, V>,
     after: &OrdMap<K, V>,
 ) -> Changes<K, V> {
-    diff(before, after).map(|(key, _, now)| (key.clone(), now.cloned())).collect()
+    diff(before, after).map(|(key, _, new_value)| (key.clone(), new_value.cloned())).collect()
 }
 
 fn apply<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, changes: Changes<K, V>) {
-    for (key, now) in changes {
-        set_or_remove(map, key, now);
+    for (key, new_value) in changes {
+        set_or_remove(map, key, new_value);
     }
 }

@@ -123,17 +123,17 @@ impl Assignment {
     /// Returns the same as [`Self::of`], but shares all unchanged parts with `self`, an earlier assignment of the
     /// same incarnation. The cost depends on the amount of work on the machine, not on the size of the cluster.
     pub fn refreshed(&self, state: &State, me: Incarnation) -> Self {
-        let mut now = self.clone();
-        now.refresh_cell(state, me);
-        now.refresh_rest(state, me);
-        now
+        let mut current = self.clone();
+        current.refresh_cell(state, me);
+        current.refresh_rest(state, me);
+        current
     }
 
     /// As [`Self::refreshed`], for a caller who knows that no LRP, task, label or cluster version has changed.
     pub fn refreshed_without_cell(&self, state: &State, me: Incarnation) -> Self {
-        let mut now = self.clone();
-        now.refresh_rest(state, me);
-        now
+        let mut current = self.clone();
+        current.refresh_rest(state, me);
+        current
     }
 
     /// Refreshes the instances, their programs, and the tasks.

@@ -168,10 +168,10 @@ fn stacks_listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item =
 ///
 /// `down` deletes many volumes, and each would rewrite the record. So while it has the lock, this waits for the end of
 /// the lock, or for a new volume of that name.
-pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Vec<Event> {
-    let is_deleted = now.is_none_or(|volume| volume.is_removing);
-    let is_created =
-        now.is_some_and(|volume| volume.revision == state.index() && !volume.was_used && !volume.is_removing);
+pub(super) fn follow_volume(state: &State, VolumeEvent { name, new_value }: &VolumeEvent) -> Vec<Event> {
+    let is_deleted = new_value.is_none_or(|volume| volume.is_removing);
+    let is_created = new_value
+        .is_some_and(|volume| volume.revision == state.index() && !volume.was_used && !volume.is_removing);
     if !is_deleted && !is_created {
         return Vec::new();
     }

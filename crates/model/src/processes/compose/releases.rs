@@ -134,8 +134,8 @@ impl Project<'_> {
             let last_good = entries.iter().rfind(|entry| entry.result == ReleaseResult::Succeeded);
             let differs = |good: &&ComposeRelease| {
                 let mut running = shown.running.iter().filter(|(name, _)| !shown.stopped.contains(*name));
-                running.any(|(name, now)| {
-                    good.services.get(name).is_none_or(|then| then.fingerprint != now.fingerprint)
+                running.any(|(name, new)| {
+                    good.services.get(name).is_none_or(|old| old.fingerprint != new.fingerprint)
                 })
             };
             shown.mixed = last.result != ReleaseResult::Succeeded && last_good.is_some_and(differs);

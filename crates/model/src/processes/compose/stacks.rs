@@ -50,7 +50,7 @@ pub(crate) struct RecordRow {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComposeEvent {
     pub project: Arc<str>,
-    pub now: Stack,
+    pub new_value: Stack,
 }
 
 impl Stacks {
@@ -118,20 +118,20 @@ impl Stacks {
         Ok(())
     }
 
-    pub(crate) fn evolve(&mut self, ComposeEvent { project, now }: &ComposeEvent, sink: &mut RowSink) {
-        let before = self.set(project, now.clone());
-        before.replace_with(now, project, sink);
+    pub(crate) fn evolve(&mut self, ComposeEvent { project, new_value }: &ComposeEvent, sink: &mut RowSink) {
+        let before = self.set(project, new_value.clone());
+        before.replace_with(new_value, project, sink);
     }
 
     /// Replaces a stack, or removes it if it is empty. Returns the old one.
-    fn set(&mut self, name: &Arc<str>, now: Stack) -> Stack {
-        if now.run().is_some() {
+    fn set(&mut self, name: &Arc<str>, new_value: Stack) -> Stack {
+        if new_value.run().is_some() {
             self.running.insert(Arc::clone(name));
         } else {
             self.running.remove(name);
         }
-        let now = (now != Stack::default()).then_some(now);
-        set_or_remove(&mut self.by_name, Arc::clone(name), now).unwrap_or_default()
+        let new_value = (new_value != Stack::default()).then_some(new_value);
+        set_or_remove(&mut self.by_name, Arc::clone(name), new_value).unwrap_or_default()
     }
 
     /// Loads a release, a manifest, the lock holder or the record of a stack. Each key begins with the stack's name.
@@ -204,28 +204,28 @@ impl Stack {
         if self.holder.is_none() && self.releases.is_empty() {
             self.record.take_if(|record| !has_content(record));
         }
-        Event::Compose(ComposeEvent { project: Arc::clone(name), now: self })
+        Event::Compose(ComposeEvent { project: Arc::clone(name), new_value: self })
     }
 
-    /// Writes the rows that differ between this stack and its new value `now`.
-    fn replace_with(&self, now: &Self, name: &str, sink: &mut RowSink) {
-        if self.record != now.record {
+    /// Writes the rows that differ between this stack and `new_value`.
+    fn replace_with(&self, new_value: &Self, name: &str, sink: &mut RowSink) {
+        if self.record != new_value.record {
             let row = |stack: &Self| stack.record.clone().map(|record| RecordRow { record });
             sink.replace(
                 &Key::new(Table::Compose).fixed(name.as_bytes()),
                 row(self).as_ref(),
-                row(now).as_ref(),
+                row(new_value).as_ref(),
             );
         }
-        for (number, before, after) in diff(&self.releases, &now.releases) {
+        for (number, before, after) in diff(&self.releases, &new_value.releases) {
             sink.replace(&Key::new(Table::Release).text(name).u32(*number), before, after);
         }
-        for (id, before, after) in diff(&self.manifests, &now.manifests) {
+        for (id, before, after) in diff(&self.manifests, &new_value.manifests) {
             sink.replace(&Key::new(Table::Manifest).text(name).fixed(id.as_bytes()), before, after);
         }
-        if self.holder != now.holder {
+        if self.holder != new_value.holder {
             let key = Key::new(Table::StackHolder).fixed(name.as_bytes());
-            sink.replace(&key, self.holder.as_ref(), now.holder.as_ref());
+            sink.replace(&key, self.holder.as_ref(), new_value.holder.as_ref());
         }
     }
 }

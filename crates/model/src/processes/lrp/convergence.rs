@@ -172,7 +172,7 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
                 sometimes!("an instance is started again after its wait");
                 draft.unclaim(&key);
             }
-            ConvergenceStep::GiveUp { node } => draft.record(LrpEvent::Restarted { node, now: None }),
+            ConvergenceStep::GiveUp { node } => draft.record(LrpEvent::Restarted { node, new_value: None }),
             ConvergenceStep::Update(step) => rollout::steps::execute(state, &mut draft, &step, draw),
         }
     }

@@ -73,12 +73,12 @@ pub enum LrpEvent {
     VersionChanged {
         guid: ProcessGuid,
         number: u32,
-        now: Option<Arc<LrpVersion>>,
+        new_value: Option<Arc<LrpVersion>>,
     },
     /// An update began or has taken a step. `None` follows the end of its LRP.
     RolloutChanged {
         guid: ProcessGuid,
-        now: Option<Arc<Rollout>>,
+        new_value: Option<Arc<Rollout>>,
     },
     /// A step of an update, for readers. It changes nothing in State.
     Updated(UpdateNews),
@@ -99,12 +99,12 @@ pub enum LrpEvent {
     /// removed, or belongs to an earlier cluster.
     Restarted {
         node: NodeId,
-        now: Option<Restart>,
+        new_value: Option<Restart>,
     },
     /// An instance is stranded with this record, or no longer. Since version 6.
     Stranded {
         key: ActualKey,
-        now: Option<Arc<ActualRecord>>,
+        new_value: Option<Arc<ActualRecord>>,
     },
     /// The cell of an ordinary record has prepared this version. Since version 6.
     Prepared {

@@ -166,15 +166,15 @@ impl Indexes {
         &mut self,
         key: &ActualKey,
         before: Option<&Arc<ActualRecord>>,
-        now: Option<&Arc<ActualRecord>>,
+        after: Option<&Arc<ActualRecord>>,
     ) {
         let entry = |actual: &Arc<ActualRecord>| Some((actual.instance()?.cell.node, key.clone()));
         if let Some(before) = before.and_then(entry) {
             self.stranded.remove(&before);
         }
-        self.stranded.extend(now.and_then(entry));
+        self.stranded.extend(after.and_then(entry));
         self.plain_tunnels -= usize::from(before.is_some_and(|actual| actual.has_plain_tunnel()));
-        self.plain_tunnels += usize::from(now.is_some_and(|actual| actual.has_plain_tunnel()));
+        self.plain_tunnels += usize::from(after.is_some_and(|actual| actual.has_plain_tunnel()));
     }
 
     pub(super) fn note_restart(&mut self, node: NodeId, restart: Option<&Restart>) {

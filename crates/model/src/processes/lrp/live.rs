@@ -382,21 +382,21 @@ impl Lrps {
             }
             LrpEvent::CellChanged(cell) => self.set_cell(cell.incarnation.node, Some(cell), sink),
             LrpEvent::CellEnded { incarnation } => self.set_cell(incarnation.node, None, sink),
-            LrpEvent::VersionChanged { guid, number, now } => {
+            LrpEvent::VersionChanged { guid, number, new_value } => {
                 let key = (guid.clone(), *number);
-                let before = set_or_remove(&mut self.versions, key, now.clone());
+                let before = set_or_remove(&mut self.versions, key, new_value.clone());
                 if let Some(sink) = sink {
-                    sink.replace(&version_key(guid, *number), before.as_deref(), now.as_deref());
+                    sink.replace(&version_key(guid, *number), before.as_deref(), new_value.as_deref());
                 }
             }
-            LrpEvent::RolloutChanged { guid, now } => {
-                let before = set_or_remove(&mut self.rollouts, guid.clone(), now.clone());
+            LrpEvent::RolloutChanged { guid, new_value } => {
+                let before = set_or_remove(&mut self.rollouts, guid.clone(), new_value.clone());
                 self.rebuild_rollout_counts(guid);
                 if let Some(sink) = sink {
-                    sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
+                    sink.replace(&rollout_key(guid), before.as_deref(), new_value.as_deref());
                 }
             }
-            LrpEvent::Stranded { key, now } => self.set_stranded(key, now.as_ref(), sink),
+            LrpEvent::Stranded { key, new_value } => self.set_stranded(key, new_value.as_ref(), sink),
             LrpEvent::Prepared { key, version } => {
                 let record =
                     self.record(key, Presence::Ordinary).expect("only the cell of an instance prepares");
@@ -410,30 +410,30 @@ impl Lrps {
                 let adopted = Arc::new(record.actual.adopted_by(*cell));
                 self.set_actual(key, *presence, Some(&adopted), sink);
             }
-            LrpEvent::Restarted { node, now } => {
-                let before = set_or_remove(&mut self.restarts, *node, now.clone());
-                self.indexes.note_restart(*node, now.as_ref());
+            LrpEvent::Restarted { node, new_value } => {
+                let before = set_or_remove(&mut self.restarts, *node, new_value.clone());
+                self.indexes.note_restart(*node, new_value.as_ref());
                 self.index_plain_node(*node);
                 if let Some(sink) = sink {
-                    sink.replace(&restart_key(*node), before.as_ref(), now.as_ref());
+                    sink.replace(&restart_key(*node), before.as_ref(), new_value.as_ref());
                 }
             }
         }
     }
 
     /// Replaces or removes a desired LRP, and updates its indexes and its two rows.
-    fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<DesiredRecord>>, sink: Option<&mut RowSink>) {
-        let before = set_or_remove(&mut self.desired, guid.clone(), now.cloned());
+    fn set_desired(&mut self, guid: &Guid, after: Option<&Arc<DesiredRecord>>, sink: Option<&mut RowSink>) {
+        let before = set_or_remove(&mut self.desired, guid.clone(), after.cloned());
         if let Some(before) = &before {
             self.indexes.remove_desired(before);
         }
-        if let Some(now) = now {
-            self.indexes.add_desired(now);
+        if let Some(after) = after {
+            self.indexes.add_desired(after);
         }
         let Some(sink) = sink else { return };
         let definition = |desired: &Arc<DesiredRecord>| desired.definition.clone();
         let old = before.as_ref().map(definition);
-        let new = now.map(definition);
+        let new = after.map(definition);
         // The definition may be large, so it is encoded again only when an update has replaced it.
         let has_same_definition =
             old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
@@ -441,7 +441,7 @@ impl Lrps {
             sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
         }
         let row = |desired: &Arc<DesiredRecord>| desired.row();
-        sink.replace(&changeable_key(guid), before.as_ref().map(row).as_ref(), now.map(row).as_ref());
+        sink.replace(&changeable_key(guid), before.as_ref().map(row).as_ref(), after.map(row).as_ref());
     }
 
     /// Replaces or removes one record of an index, and updates the indexes and its row.
@@ -449,7 +449,7 @@ impl Lrps {
         &mut self,
         key: &ActualKey,
         presence: Presence,
-        now: Option<&Arc<ActualRecord>>,
+        after: Option<&Arc<ActualRecord>>,
         sink: Option<&mut RowSink>,
     ) {
         // The counts of an update depend on both records of the index, so they are redone around the change.
@@ -458,7 +458,7 @@ impl Lrps {
             self.change_rollout_counts(key, RolloutCounts::remove);
         }
         let group = self.actual.entry(key.clone()).or_default();
-        let before = std::mem::replace(group.slot(presence), now.cloned());
+        let before = std::mem::replace(group.slot(presence), after.cloned());
         if group.is_empty() {
             self.actual.remove(key);
         }
@@ -469,11 +469,11 @@ impl Lrps {
         if let Some(before) = &before {
             self.indexes.remove(key, presence, before);
         }
-        if let Some(now) = now {
-            self.indexes.add(key, presence, now);
+        if let Some(after) = after {
+            self.indexes.add(key, presence, after);
         }
         let old_cell = before.as_ref().and_then(|actual| actual.instance()).map(|instance| instance.cell);
-        let new_cell = now.and_then(|actual| actual.instance()).map(|instance| instance.cell);
+        let new_cell = after.and_then(|actual| actual.instance()).map(|instance| instance.cell);
         if old_cell != new_cell {
             for cell in [old_cell, new_cell].into_iter().flatten() {
                 self.indexes.note_cell(cell, self.cells.get(&cell.node));
@@ -482,35 +482,40 @@ impl Lrps {
 
         if let Some(sink) = sink {
             let old = before.as_deref().map(ActualRow::from);
-            let new = now.map(|now| ActualRow::from(&**now));
+            let new = after.map(|after| ActualRow::from(&**after));
             sink.replace_form(&actual_key(key, presence), old.as_ref(), new.as_ref());
         }
     }
 
-    fn set_stranded(&mut self, key: &ActualKey, now: Option<&Arc<ActualRecord>>, sink: Option<&mut RowSink>) {
-        let before = set_or_remove(&mut self.stranded, key.clone(), now.cloned());
-        self.indexes.note_stranded(key, before.as_ref(), now);
+    fn set_stranded(
+        &mut self,
+        key: &ActualKey,
+        after: Option<&Arc<ActualRecord>>,
+        sink: Option<&mut RowSink>,
+    ) {
+        let before = set_or_remove(&mut self.stranded, key.clone(), after.cloned());
+        self.indexes.note_stranded(key, before.as_ref(), after);
         if let Some(sink) = sink {
             let old = before.as_deref().map(ActualRow::from);
-            let new = now.map(|now| ActualRow::from(&**now));
+            let new = after.map(|after| ActualRow::from(&**after));
             sink.replace_form(&stranded_key(key), old.as_ref(), new.as_ref());
         }
     }
 
     /// Replaces or removes the cell of a node, and updates its row and the indexes of cells that take no work.
-    fn set_cell(&mut self, node: NodeId, now: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
-        let before = set_or_remove(&mut self.cells, node, now.cloned());
-        if now.is_some_and(|cell| !cell.is_available()) {
+    fn set_cell(&mut self, node: NodeId, after: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
+        let before = set_or_remove(&mut self.cells, node, after.cloned());
+        if after.is_some_and(|cell| !cell.is_available()) {
             self.indexes.unavailable.insert(node);
         } else {
             self.indexes.unavailable.remove(&node);
         }
-        for cell in before.iter().chain(now) {
-            self.indexes.note_cell(cell.incarnation, now);
+        for cell in before.iter().chain(after) {
+            self.indexes.note_cell(cell.incarnation, after);
         }
         self.index_plain_node(node);
         if let Some(sink) = sink {
-            sink.replace(&cell_key(node), before.as_deref(), now.map(|now| &**now));
+            sink.replace(&cell_key(node), before.as_deref(), after.map(|after| &**after));
         }
     }
 

@@ -207,11 +207,11 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
         guids.into_iter().flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
 
     // The networks in which a changed index has other peers.
-    let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
+    let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, old, new)| {
         networks_of(after, &key.guid).into_iter().filter(move |network| {
             // An added or removed index may change the subset of peers that each worker gets (see `members_for`).
-            let (Some(then), Some(now)) = (then, now) else { return true };
-            peers(before, network, key, then) != peers(after, network, key, now)
+            let (Some(old), Some(new)) = (old, new) else { return true };
+            peers(before, network, key, old) != peers(after, network, key, new)
         })
     });
     of_lrps.chain(of_instances).collect()

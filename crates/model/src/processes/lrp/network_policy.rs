@@ -128,7 +128,7 @@ pub(crate) fn may_differ_on_all_nodes(before: &State, after: &State) -> bool {
 pub(crate) fn rerouted_nodes<'a>(before: &'a State, after: &'a State) -> impl Iterator<Item = NodeId> {
     let closed = |desired: Option<&Arc<DesiredRecord>>| desired.map(|lrp| plain_ports::closed(after, lrp));
     let changes = diff(&before.lrps.desired, &after.lrps.desired);
-    let guids = changes.filter(move |(_, then, now)| closed(*then) != closed(*now)).map(|(guid, ..)| guid);
+    let guids = changes.filter(move |(_, old, new)| closed(*old) != closed(*new)).map(|(guid, ..)| guid);
     let records = guids.flat_map(|guid| {
         let current =
             after.lrps.groups_of(guid).flat_map(|(_, group)| group.records()).map(|(_, actual)| &**actual);

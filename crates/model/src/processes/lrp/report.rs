@@ -123,7 +123,7 @@ pub(super) fn healed(
     };
     let mut draft = LrpDraft::new(state, at);
     if let Some(actual) = find_stranded(state, key, instance).filter(|actual| is_new_crash(actual)) {
-        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(Arc::new(with_crash(actual))) });
+        draft.record(LrpEvent::Stranded { key: key.clone(), new_value: Some(Arc::new(with_crash(actual))) });
     } else if let (Presence::Ordinary, actual) = find(state, key, instance)?
         && is_new_crash(actual)
     {

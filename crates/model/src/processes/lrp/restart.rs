@@ -108,8 +108,8 @@ pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
     let until = state.log_time().after(ANNOUNCES_WITHIN);
     if let Some(Restart::Away { cell, until: old_deadline }) = lrps.restart_of(node) {
         sometimes!("a restart gives a node no more time", *old_deadline < until);
-        let now = Restart::Away { cell: cell.clone(), until: until.min(*old_deadline) };
-        return vec![LrpEvent::Restarted { node, now: Some(now) }];
+        let new_value = Restart::Away { cell: cell.clone(), until: until.min(*old_deadline) };
+        return vec![LrpEvent::Restarted { node, new_value: Some(new_value) }];
     }
     match present_cell(lrps, node) {
         Some(cell) if state.allows(versions::UPDATES) => await_return(cell, until),
@@ -126,8 +126,8 @@ fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
 /// Ends a cell, and keeps its instances and tasks for its node's next incarnation.
 fn await_return(cell: &Arc<Cell>, until: Timestamp) -> Vec<LrpEvent> {
     let incarnation = cell.incarnation;
-    let now = Some(Restart::Away { cell: cell.clone(), until });
-    vec![LrpEvent::CellEnded { incarnation }, LrpEvent::Restarted { node: incarnation.node, now }]
+    let new_value = Some(Restart::Away { cell: cell.clone(), until });
+    vec![LrpEvent::CellEnded { incarnation }, LrpEvent::Restarted { node: incarnation.node, new_value }]
 }
 
 /// Follows a change of a member: a removed node never returns.
@@ -137,13 +137,13 @@ pub(super) fn member_changed(lrps: &Lrps, node: NodeId, member: &Member) -> Vec<
 
 /// Ends all waits for a node that never returns.
 pub(crate) fn give_up(lrps: &Lrps, node: NodeId) -> impl Iterator<Item = LrpEvent> {
-    let ended = lrps.restart_of(node).map(|_| LrpEvent::Restarted { node, now: None });
+    let ended = lrps.restart_of(node).map(|_| LrpEvent::Restarted { node, new_value: None });
     ended.into_iter().chain(stranded::forget_on(lrps, node))
 }
 
 /// Ends all waits, because no instance or task belongs to the new cluster.
 pub(crate) fn end_all(lrps: &Lrps) -> impl Iterator<Item = LrpEvent> {
-    lrps.restarts.keys().map(|node| LrpEvent::Restarted { node: *node, now: None })
+    lrps.restarts.keys().map(|node| LrpEvent::Restarted { node: *node, new_value: None })
 }
 
 /// Adds the cell that a node announces. After a restart, the new cell adopts the instances whose guids its guardian has
@@ -171,8 +171,8 @@ pub(super) fn announce_kept(
         presence,
         cell: incarnation,
     }));
-    let now = Some(Restart::Over { incarnation, at, kept: kept_count, lost });
-    events.push(LrpEvent::Restarted { node: incarnation.node, now });
+    let new_value = Some(Restart::Over { incarnation, at, kept: kept_count, lost });
+    events.push(LrpEvent::Restarted { node: incarnation.node, new_value });
     Ok(events)
 }
 

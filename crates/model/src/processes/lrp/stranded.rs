@@ -70,20 +70,20 @@ pub(super) fn remember(state: &State, draft: &mut LrpDraft, key: &ActualKey, pre
         .group(key)
         .is_some_and(|group| group.records().any(|(_, copy)| copy.is_running() && lrps.is_hosted(copy)));
     if draft.allows(versions::V6) && may_return && !is_replaced {
-        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(actual) });
+        draft.record(LrpEvent::Stranded { key: key.clone(), new_value: Some(actual) });
     }
 }
 
 /// Gives up the stranded instance of an index, if it has one. Its cell stops it.
 pub(super) fn forget(draft: &mut LrpDraft, key: &ActualKey) {
     if draft.lrps.stranded.contains_key(key) {
-        draft.record(LrpEvent::Stranded { key: key.clone(), now: None });
+        draft.record(LrpEvent::Stranded { key: key.clone(), new_value: None });
     }
 }
 
 /// Gives up the stranded instances of a node that never returns.
 pub(super) fn forget_on(lrps: &Lrps, node: NodeId) -> impl Iterator<Item = LrpEvent> {
-    lrps.stranded_on(node).map(|record| LrpEvent::Stranded { key: record.key.clone(), now: None })
+    lrps.stranded_on(node).map(|record| LrpEvent::Stranded { key: record.key.clone(), new_value: None })
 }
 
 /// If a command brings a cell back, appends the return of its stranded instances to the command's events.

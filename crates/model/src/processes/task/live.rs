@@ -186,8 +186,7 @@ impl Tasks {
 
     /// Returns the nodes whose running tasks have changed since `before`. It may include other nodes, and duplicates.
     pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
-        let tasks =
-            diff(&before.by_guid, &self.by_guid).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        let tasks = diff(&before.by_guid, &self.by_guid).flat_map(|(_, old, new)| old.into_iter().chain(new));
         tasks.filter(|task| task.completed().is_none()).filter_map(|task| Some(task.cell()?.node))
     }
 
@@ -283,9 +282,9 @@ impl Tasks {
         }
     }
 
-    /// Stores the task `now`, or removes it if that is `None`, and updates the indexes and, with a `sink`, the rows.
-    fn set(&mut self, guid: &Guid, now: Option<&Arc<Task>>, sink: Option<&mut RowSink>) {
-        let before = set_or_remove(&mut self.by_guid, guid.clone(), now.cloned());
+    /// Stores the task `after`, or removes it if that is `None`, and updates the indexes and, with a `sink`, the rows.
+    fn set(&mut self, guid: &Guid, after: Option<&Arc<Task>>, sink: Option<&mut RowSink>) {
+        let before = set_or_remove(&mut self.by_guid, guid.clone(), after.cloned());
         if let Some(before) = &before {
             self.indexes.remove(before);
             // `ended_cells` only lists cells that still run tasks.
@@ -293,11 +292,11 @@ impl Tasks {
                 self.ended_cells.remove(&cell);
             }
         }
-        if let Some(now) = now {
-            self.indexes.add(now);
+        if let Some(after) = after {
+            self.indexes.add(after);
         }
         if let Some(sink) = sink {
-            live_rows::replace(guid, before.as_deref(), now.map(|now| &**now), sink);
+            live_rows::replace(guid, before.as_deref(), after.map(|after| &**after), sink);
         }
     }
 }

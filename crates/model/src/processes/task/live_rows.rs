@@ -13,14 +13,14 @@ use crate::{
 
 /// Writes the rows of a task that was created, changed or removed. The definition never changes and may be
 /// large, so it is written once.
-pub(super) fn replace(guid: &Guid, before: Option<&Task>, now: Option<&Task>, sink: &mut RowSink) {
-    if before.is_some() != now.is_some() {
+pub(super) fn replace(guid: &Guid, before: Option<&Task>, after: Option<&Task>, sink: &mut RowSink) {
+    if before.is_some() != after.is_some() {
         let definition = |task: &'_ Task| task.definition.clone();
         let old = before.map(definition);
-        let new = now.map(definition);
+        let new = after.map(definition);
         sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
     }
-    sink.replace(&task_key(guid), before.map(Task::row).as_ref(), now.map(Task::row).as_ref());
+    sink.replace(&task_key(guid), before.map(Task::row).as_ref(), after.map(Task::row).as_ref());
 }
 
 impl Tasks {

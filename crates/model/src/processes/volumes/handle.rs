@@ -63,7 +63,7 @@ pub enum VolumeCommand {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeEvent {
     pub name: VolumeName,
-    pub now: Option<Volume>,
+    pub new_value: Option<Volume>,
 }
 
 impl VolumeCommand {
@@ -101,7 +101,7 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
     let name = command.name();
     let before = state.volumes.get(name.as_str()).copied();
     let missing = || Rejection::NoSuchVolume { name: name.clone() };
-    let now = match *command {
+    let new_value = match *command {
         VolumeCommand::Create { node, .. } => Some(create(state, name, node)?),
         VolumeCommand::MarkUsed { revision, .. } => {
             let volume = state.volumes.usable(name)?;
@@ -134,10 +134,10 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
             before.and_then(|volume| transfer::advance(state, name, volume, revision, node, progress))
         }
     };
-    if now == before {
+    if new_value == before {
         return Ok(None);
     }
-    Ok(Some(VolumeEvent { name: name.clone(), now }))
+    Ok(Some(VolumeEvent { name: name.clone(), new_value }))
 }
 
 /// Returns the record of a new volume on `node`. If the volume exists there already, it is made permanent instead.

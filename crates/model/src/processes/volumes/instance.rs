@@ -95,9 +95,12 @@ pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) 
 
 /// If the event marks a volume as left, returns the index that owned it, provided that the index is placed and has
 /// no attached volume yet. It gets its next one with the following event.
-pub(crate) fn index_that_left(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
+pub(crate) fn index_that_left(
+    state: &State,
+    VolumeEvent { name, new_value }: &VolumeEvent,
+) -> Option<ActualKey> {
     let key = owner(name.as_str())?;
-    if !now.is_some_and(|volume| volume.was_left) {
+    if !new_value.is_some_and(|volume| volume.was_left) {
         return None;
     }
     let actual = state.lrps.group(&key)?.instance.as_ref().filter(|actual| actual.instance().is_some())?;
@@ -170,15 +173,15 @@ fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
     let Some(name) = names.find(|name: &VolumeName| volumes.get(name.as_str()).is_none()) else {
         return Vec::new();
     };
-    let now = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
+    let new_value = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
 
     let mut detach_event = old.map(detach);
-    if let Some(VolumeEvent { now: Some(old), .. }) = &mut detach_event {
+    if let Some(VolumeEvent { new_value: Some(old), .. }) = &mut detach_event {
         old.was_left = old.was_used && has_single_instance(state, key) && state.allows(versions::V6);
     }
-    detach_event.into_iter().chain([VolumeEvent { name, now }]).collect()
+    detach_event.into_iter().chain([VolumeEvent { name, new_value }]).collect()
 }
 
 fn detach((name, volume): (&VolumeName, &Volume)) -> VolumeEvent {
-    VolumeEvent { name: name.clone(), now: Some(Volume { is_attached: false, ..*volume }) }
+    VolumeEvent { name: name.clone(), new_value: Some(Volume { is_attached: false, ..*volume }) }
 }

@@ -126,7 +126,7 @@ impl Volumes {
     /// The nodes whose volumes differ. A node may come several times.
     pub(crate) fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let volumes =
-            diff(&before.by_name, &self.by_name).flat_map(|(_, then, now)| then.into_iter().chain(now));
+            diff(&before.by_name, &self.by_name).flat_map(|(_, old, new)| old.into_iter().chain(new));
         volumes.flat_map(Volume::nodes)
     }
 
@@ -153,20 +153,20 @@ impl Volumes {
         }
     }
 
-    pub(crate) fn evolve(&mut self, VolumeEvent { name, now }: &VolumeEvent, sink: &mut RowSink) {
-        let before = self.set(name, *now);
-        sink.replace(&key(name), before.as_ref(), now.as_ref());
+    pub(crate) fn evolve(&mut self, VolumeEvent { name, new_value }: &VolumeEvent, sink: &mut RowSink) {
+        let before = self.set(name, *new_value);
+        sink.replace(&key(name), before.as_ref(), new_value.as_ref());
     }
 
     /// Stores or removes a volume, updates the index by node, and returns the previous record.
-    fn set(&mut self, name: &VolumeName, now: Option<Volume>) -> Option<Volume> {
+    fn set(&mut self, name: &VolumeName, after: Option<Volume>) -> Option<Volume> {
         let before = self.by_name.remove(name);
         for node in before.iter().flat_map(Volume::nodes) {
             self.by_node.remove(&(node, name.clone()));
         }
-        if let Some(now) = now {
-            self.by_name.insert(name.clone(), now);
-            self.by_node.extend(now.nodes().map(|node| (node, name.clone())));
+        if let Some(after) = after {
+            self.by_name.insert(name.clone(), after);
+            self.by_node.extend(after.nodes().map(|node| (node, name.clone())));
         }
         before
     }

@@ -324,8 +324,8 @@ pub(crate) fn commit_restore(state: &State, name: &VolumeName, job: u64) -> Resu
 
 /// Ends a transfer whose data is not committed.
 pub(crate) fn abort(state: &State, name: &VolumeName) -> VolumeEvent {
-    let now = state.volumes.get(name.as_str()).and_then(|volume| end_transfer(state, name, *volume));
-    VolumeEvent { name: name.clone(), now }
+    let new_value = state.volumes.get(name.as_str()).and_then(|volume| end_transfer(state, name, *volume));
+    VolumeEvent { name: name.clone(), new_value }
 }
 
 /// Returns the event that records the directory which a restore has replaced, as a volume of its own. `None` if the
@@ -346,8 +346,8 @@ pub(super) fn set_aside(
     if !matches_report || !is_free || transfer.restore_job().is_none() {
         return None;
     }
-    let now = Some(Volume { was_used: true, ..Volume::new(node, revision) });
-    Some(VolumeEvent { name, now })
+    let new_value = Some(Volume { was_used: true, ..Volume::new(node, revision) });
+    Some(VolumeEvent { name, new_value })
 }
 
 /// Returns the volume after a node's report on its transfer; `None` if its record is removed. A late report
@@ -412,7 +412,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
         transfer.actors().any(|node| state.is_gone(node) || lost_session(node))
     };
     let event_for = |(name, volume): (&VolumeName, &Volume)| {
-        let now = match volume.transfer? {
+        let new_value = match volume.transfer? {
             transfer if must_end(transfer) => end_transfer(state, name, *volume),
             // Unlike a move, a recovery has no sender that would delete its directory.
             transfer @ Transfer { kind: TransferKind::Move { to }, .. } if is_new_cluster => {
@@ -421,7 +421,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
             }
             _ => return None,
         };
-        Some(VolumeEvent { name: name.clone(), now })
+        Some(VolumeEvent { name: name.clone(), new_value })
     };
     state.volumes.iter().filter_map(event_for).collect()
 }

@@ -86,13 +86,13 @@ impl Archive {
         }
     }
 
-    /// Writes the row `now` over this one. There is no row before the first request has ended.
-    pub(crate) fn replace_with(&self, now: &Self, sink: &mut RowSink) {
-        if self == now {
+    /// Writes the row `new_value` over this one. There is no row before the first request has ended.
+    pub(crate) fn replace_with(&self, new_value: &Self, sink: &mut RowSink) {
+        if self == new_value {
             return;
         }
         let row = |archive: &Self| (*archive != Self::default()).then_some(*archive);
-        sink.replace(&Key::new(Table::Archive), row(self).as_ref(), row(now).as_ref());
+        sink.replace(&Key::new(Table::Archive), row(self).as_ref(), row(new_value).as_ref());
     }
 }
 

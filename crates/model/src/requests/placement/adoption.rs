@@ -182,8 +182,8 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: AdoptionCommand) -> 
                 .filter(|record| record.incarnation == incarnation && !record.leaving);
             match record.and_then(|record| record.guardian) {
                 Some(guardian) if !guardian.restarts => {
-                    let now = Some(NodeGuardian { restarts: true, ..guardian });
-                    vec![Event::GuardianChanged { node: incarnation.node, now }]
+                    let new_value = Some(NodeGuardian { restarts: true, ..guardian });
+                    vec![Event::GuardianChanged { node: incarnation.node, new_value }]
                 }
                 _ => vec![],
             }
@@ -216,8 +216,8 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     }
 
     let restarts = previous.is_some_and(|previous| previous.restarts);
-    let now = guardian.map(|id| NodeGuardian { id, served: incarnation, restarts });
-    let changed = (now != previous).then_some(Event::GuardianChanged { node, now });
+    let new_value = guardian.map(|id| NodeGuardian { id, served: incarnation, restarts });
+    let changed = (new_value != previous).then_some(Event::GuardianChanged { node, new_value });
     draft.into_events().into_iter().map(Event::Workflow).chain(changed).collect()
 }
 

@@ -113,13 +113,13 @@ impl LiveRequests {
     /// Returns the hosts whose work may have changed since `before`: a try was placed, asked to stop or ended there,
     /// or a workspace was added or removed.
     pub fn hosts_changed_since(&self, before: &Self) -> BTreeSet<Incarnation> {
-        let then = &before.indexes;
-        let now = &self.indexes;
-        let tries = then.placed.diff(&now.placed).map(|item| match item {
+        let old = &before.indexes;
+        let new = &self.indexes;
+        let tries = old.placed.diff(&new.placed).map(|item| match item {
             ordmap::DiffItem::Add((host, ..), _) | ordmap::DiffItem::Remove((host, ..), _) => *host,
             ordmap::DiffItem::Update { new: ((host, ..), _), .. } => *host,
         });
-        let workspaces = then.workspaces.diff(&now.workspaces).map(|item| match item {
+        let workspaces = old.workspaces.diff(&new.workspaces).map(|item| match item {
             ordset::DiffItem::Add((host, _)) | ordset::DiffItem::Remove((host, _)) => *host,
         });
         tries.chain(workspaces).collect()

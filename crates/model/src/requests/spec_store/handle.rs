@@ -55,7 +55,7 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
 fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, project: Option<&str>) -> bool {
     let seen = expected.and_then(|id| store.version(id)).map(|seen| &**seen);
     let is_dropped = expected.is_some() && seen.is_none();
-    !is_dropped && store.current().is_some_and(|now| now.has_same_project_files(seen, project))
+    !is_dropped && store.current().is_some_and(|current| current.has_same_project_files(seen, project))
 }
 
 /// Returns all files after a push, sorted by path: the pushed ones, in the directory of `project`, and the current

@@ -238,10 +238,10 @@ impl Backup<'_> {
 
     /// Fails if a saved volume or the version of a service has changed during the backup. Imports, removals and single
     /// LRPs take no lock of a stack, and a client of 0.5.0 takes none at all.
-    fn check_unchanged(&self, now: &State, parts: &[Part]) -> Result<(), JobError> {
+    fn check_unchanged(&self, current: &State, parts: &[Part]) -> Result<(), JobError> {
         for part in parts {
             let Some(source) = &part.source else { continue };
-            let is_same = now
+            let is_same = current
                 .volumes
                 .get(&part.name)
                 .is_some_and(|volume| volume.revision == source.revision && !volume.is_removing);
@@ -252,7 +252,7 @@ impl Backup<'_> {
                 )));
             }
         }
-        let manifests = self.subject.stack().map(|name| present_manifests(now, name)).unwrap_or_default();
+        let manifests = self.subject.stack().map(|name| present_manifests(current, name)).unwrap_or_default();
         let definitions_now = manifests.iter().map(|manifest| &manifest.definition);
         let definitions_at_start = self.manifests.iter().map(|manifest| &manifest.definition);
         if !definitions_now.eq(definitions_at_start) {

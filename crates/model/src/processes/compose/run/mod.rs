@@ -337,8 +337,8 @@ fn changed_services(entry: &ComposeRelease, before: &BTreeMap<String, ReleasedSe
     if entry.failure.is_some() {
         return changed;
     }
-    for (name, now) in &entry.services {
-        if before.get(name).is_some_and(|old| old.version != now.version) {
+    for (name, after) in &entry.services {
+        if before.get(name).is_some_and(|old| old.version != after.version) {
             changed.insert(name.clone());
         }
     }

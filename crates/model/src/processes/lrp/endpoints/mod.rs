@@ -174,8 +174,8 @@ impl Endpoints {
     /// as a change, because its readers may know other lists from another node.
     pub fn follow(&mut self, state: &State) -> bool {
         let seen = std::mem::replace(&mut self.seen, state.lrps.clone());
-        for (node, _, now) in diff(&seen.cells, &state.lrps.cells) {
-            if let Some(cell) = now {
+        for (node, _, new) in diff(&seen.cells, &state.lrps.cells) {
+            if let Some(cell) = new {
                 self.table.zones.insert(*node, cell.zone.clone());
             }
         }
@@ -186,8 +186,8 @@ impl Endpoints {
             self.table.index = state.index();
         }
         let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
-        for (guid, then, now) in diff(&seen.desired, &state.lrps.desired) {
-            changes.update_lrp(guid, then, now);
+        for (guid, old, new) in diff(&seen.desired, &state.lrps.desired) {
+            changes.update_lrp(guid, old, new);
         }
 
         let changed_records = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
@@ -213,13 +213,13 @@ impl Changes<'_> {
         &mut self,
         guid: &ProcessGuid,
         before: Option<&Arc<DesiredRecord>>,
-        now: Option<&Arc<DesiredRecord>>,
+        after: Option<&Arc<DesiredRecord>>,
     ) {
         let names = |desired: Option<&Arc<DesiredRecord>>| {
             desired.map(|desired| names_of(desired)).unwrap_or_default()
         };
         let old_names = names(before);
-        let new_names = names(now);
+        let new_names = names(after);
         for name in old_names.difference(&new_names) {
             self.remove_from_list(name, guid);
         }
@@ -228,7 +228,7 @@ impl Changes<'_> {
         }
         let count = |desired: Option<&Arc<DesiredRecord>>| desired.map_or(0, |desired| desired.instances());
         let old_count = count(before);
-        let new_count = count(now);
+        let new_count = count(after);
         // Skip system LRPs: their records change along with their count, so `follow` updates them anyway.
         if old_count != new_count && !self.lrps.is_system(guid) {
             // Only the indexes from the lower count on have become desired, or stopped being so.
@@ -287,21 +287,21 @@ impl Changes<'_> {
         }
     }
 
-    fn set_under_all_names(&mut self, key: &ActualKey, now: Option<&Instance>) {
+    fn set_under_all_names(&mut self, key: &ActualKey, new_value: Option<&Instance>) {
         // An LRP that is gone has left its lists.
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
 
         for name in &names_of(desired) {
-            self.set(name, key, now);
+            self.set(name, key, new_value);
         }
     }
 
-    fn set(&mut self, name: &str, key: &ActualKey, now: Option<&Instance>) {
+    fn set(&mut self, name: &str, key: &ActualKey, new_value: Option<&Instance>) {
         let Some(place) = self.table.lists.get(name).map(|list| entry_key(list, key)) else { return };
-        if self.table.instances.get(&place) == now {
+        if self.table.instances.get(&place) == new_value {
             return;
         }
-        set_or_remove(&mut self.table.instances, place, now.cloned());
+        set_or_remove(&mut self.table.instances, place, new_value.cloned());
         self.mark_changed(name);
     }
 

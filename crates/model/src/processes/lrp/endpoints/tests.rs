@@ -207,16 +207,16 @@ proptest! {
             let before = shown(endpoints.table());
             let has_changed = endpoints.follow(&state);
             let table = endpoints.table();
-            let now = shown(table);
-            prop_assert_eq!(&now, &computed(&state.lrps));
+            let after = shown(table);
+            prop_assert_eq!(&after, &computed(&state.lrps));
             prop_assert_eq!(has_changed, table.index() == state.index);
-            prop_assert!(has_changed || before == now);
+            prop_assert!(has_changed || before == after);
             for (name, list) in table.lists() {
                 // A list with another content has the index of this state. Others may keep theirs.
-                let keeps = before.get(name) == now.get(name);
+                let keeps = before.get(name) == after.get(name);
                 prop_assert!(keeps || list.index() == state.index, "{}", name);
             }
-            let listed: usize = now.values().map(|(_, ports)| ports.len()).sum();
+            let listed: usize = after.values().map(|(_, ports)| ports.len()).sum();
             prop_assert_eq!(table.instances.len(), listed, "an instance is on no list");
         }
     }

@@ -218,8 +218,8 @@ impl Change<'_> {
     pub(super) fn save(&mut self) {
         let known = self.draft.lrps.rollout(self.guid.as_str());
         if known.is_none_or(|known| **known != self.rollout) {
-            let now = Some(Arc::new(self.rollout.clone()));
-            self.draft.record(LrpEvent::RolloutChanged { guid: self.guid.clone(), now });
+            let new_value = Some(Arc::new(self.rollout.clone()));
+            self.draft.record(LrpEvent::RolloutChanged { guid: self.guid.clone(), new_value });
         }
     }
 
@@ -233,8 +233,8 @@ impl Change<'_> {
     }
 
     pub(super) fn store(&mut self, number: u32, version: LrpVersion) {
-        let now = Some(Arc::new(version));
-        self.draft.record(LrpEvent::VersionChanged { guid: self.guid.clone(), number, now });
+        let new_value = Some(Arc::new(version));
+        self.draft.record(LrpEvent::VersionChanged { guid: self.guid.clone(), number, new_value });
     }
 
     /// Reports a step to readers.

@@ -187,7 +187,7 @@ pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -
     };
     let before = state.lrps.rollout(guid.as_str());
     let after = events.iter().rev().find_map(|event| match event {
-        LrpEvent::RolloutChanged { now, .. } => now.as_ref(),
+        LrpEvent::RolloutChanged { new_value, .. } => new_value.as_ref(),
         _ => None,
     });
     let Some(version) = after.or(before).map(|rollout| rollout.wanted) else { return CommandOutput::Done };

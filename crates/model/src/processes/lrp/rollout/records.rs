@@ -80,7 +80,7 @@ pub(super) fn prune_versions(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let oldest = lrps.versions_of(guid).map(|(number, _)| number).take(surplus);
     let dropped: Vec<u32> = oldest.filter(|number| !needed.contains(number)).collect();
     for number in dropped {
-        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, now: None });
+        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, new_value: None });
     }
 }
 
@@ -89,10 +89,10 @@ pub(in crate::processes::lrp) fn forget(draft: &mut LrpDraft, guid: &ProcessGuid
     if draft.lrps.rollout(guid.as_str()).is_none() {
         return;
     }
-    draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now: None });
+    draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), new_value: None });
     let numbers: Vec<u32> = draft.lrps.versions_of(guid).map(|(number, _)| number).collect();
     for number in numbers {
-        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, now: None });
+        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, new_value: None });
     }
 }
 
@@ -219,8 +219,8 @@ fn update_rollout(
     guid: &ProcessGuid,
     change: impl FnOnce(&Rollout) -> Option<Rollout>,
 ) {
-    let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| change(rollout)).map(Arc::new);
-    if now.is_some() {
-        draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now });
+    let new_value = draft.lrps.rollout(guid.as_str()).and_then(|rollout| change(rollout)).map(Arc::new);
+    if new_value.is_some() {
+        draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), new_value });
     }
 }

@@ -150,7 +150,7 @@ impl World {
             is_imported: false,
             transfer: None,
         };
-        let event = VolumeEvent { name: "data".parse().unwrap(), now: Some(volume) };
+        let event = VolumeEvent { name: "data".parse().unwrap(), new_value: Some(volume) };
         self.state.volumes.evolve(&event, &mut RowSink::new(1));
         self
     }
