@@ -63,7 +63,10 @@ async fn a_restarted_node_finds_its_instances_with_all_their_output() {
     until("the last line", || service.lines().last().is_some_and(|line| line == "end")).await;
     let mut lines = service.lines();
     lines.pop();
-    assert!(lines.iter().enumerate().all(|(place, line)| *line == (place + 1).to_string()), "{lines:?}");
+    assert!(
+        lines.iter().enumerate().all(|(position, line)| *line == (position + 1).to_string()),
+        "{lines:?}"
+    );
 }
 
 #[tokio::test]

@@ -182,8 +182,8 @@ impl RequestClient {
     /// requests have mostly ended.
     fn newest(&self) -> Vec<(usize, String)> {
         let asked = self.requests.asked.borrow();
-        let stored = asked.iter().enumerate().filter_map(|(place, asked)| match &asked.start {
-            Start::Done(id) => Some((place, id.clone())),
+        let stored = asked.iter().enumerate().filter_map(|(position, asked)| match &asked.start {
+            Start::Done(id) => Some((position, id.clone())),
             Start::NotDone | Start::Unknown => None,
         });
         stored.rev().take(RECENT_MAX).collect()
@@ -318,8 +318,8 @@ impl RequestClient {
 
     /// Records the final state that a response has shown for the request at this position in `asked`. A different
     /// earlier one is a violation.
-    fn note_end(&self, place: usize, end: State) {
-        let asked = &mut self.requests.asked.borrow_mut()[place];
+    fn note_end(&self, position: usize, end: State) {
+        let asked = &mut self.requests.asked.borrow_mut()[position];
         let before = asked.end.replace(end);
         if before.is_some_and(|before| before != end) {
             let seen = format!("it ended otherwise before, as {before:?}: {asked:?}");

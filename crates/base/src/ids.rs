@@ -181,9 +181,9 @@ impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // 96 bits in twenty digits of five bits; the last digit carries the last bit and four zeros.
         let mut text = [0_u8; 20];
-        for (place, digit) in text.iter_mut().enumerate() {
+        for (position, digit) in text.iter_mut().enumerate() {
             let value = (0..5).fold(0_usize, |acc, bit| {
-                let bit_index = place * 5 + bit;
+                let bit_index = position * 5 + bit;
                 let is_set = bit_index < 96 && self.0[bit_index / 8] & (0x80 >> (bit_index % 8)) != 0;
                 acc << 1 | usize::from(is_set)
             });
@@ -205,10 +205,10 @@ impl FromStr for RequestId {
 
         // Each digit carries five bits, the highest first. The four bits beyond the 96 of an id must be zero.
         let mut bytes = [0_u8; 12];
-        for (place, digit) in text.bytes().enumerate() {
+        for (position, digit) in text.bytes().enumerate() {
             let value = XID_DIGITS.iter().position(|d| *d == digit).ok_or_else(refused)?;
             for bit in 0..5 {
-                let bit_index = place * 5 + bit;
+                let bit_index = position * 5 + bit;
                 let is_set = value & (0x10 >> bit) != 0;
                 if bit_index < 96 {
                     bytes[bit_index / 8] |= if is_set { 0x80 >> (bit_index % 8) } else { 0 };

@@ -197,9 +197,9 @@ proptest! {
             let replies = batched.apply(batch_index, &entry).replies;
             let Entry::V1 { time, settled, commands } = &entry else { unreachable!("{NO_ACT}") };
             let mut one_by_one = vec![];
-            for (place, sealed) in commands.iter().enumerate() {
+            for (position, sealed) in commands.iter().enumerate() {
                 index += 1;
-                let settled = if place == 0 { settled.clone() } else { vec![] };
+                let settled = if position == 0 { settled.clone() } else { vec![] };
                 let alone = Entry::V1 { time: *time, settled, commands: vec![sealed.clone()] };
                 one_by_one.extend(single.apply(index, &alone).replies);
             }

@@ -191,8 +191,8 @@ fn reorder(items: &[Item], layers: &mut [Vec<usize>], is_forward: bool) {
             // In thousandths of a place.
             if neighbours.is_empty() { places[*index] * 1_000 } else { sum * 1_000 / neighbours.len() }
         });
-        for (place, index) in layer.iter().enumerate() {
-            places[*index] = place;
+        for (position, index) in layer.iter().enumerate() {
+            places[*index] = position;
         }
     }
 }
@@ -200,8 +200,8 @@ fn reorder(items: &[Item], layers: &mut [Vec<usize>], is_forward: bool) {
 /// Returns the position of each item within its layer, indexed by item.
 fn places(items: usize, layers: &[Vec<usize>]) -> Vec<usize> {
     let mut places = vec![0; items];
-    for (place, at) in layers.iter().flat_map(|layer| layer.iter().enumerate()) {
-        places[*at] = place;
+    for (position, at) in layers.iter().flat_map(|layer| layer.iter().enumerate()) {
+        places[*at] = position;
     }
     places
 }

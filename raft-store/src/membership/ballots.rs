@@ -80,8 +80,8 @@ impl Drop for Ballot {
     fn drop(&mut self) {
         let Ballots { election_min, election_max, .. } = *self.ballots;
         let mut inner = self.ballots.lock();
-        if let Some(place) = inner.under_way.iter().position(|vote| *vote == self.voter) {
-            inner.under_way.swap_remove(place);
+        if let Some(position) = inner.under_way.iter().position(|vote| *vote == self.voter) {
+            inner.under_way.swap_remove(position);
         }
         let took = self.began.elapsed();
         if took > election_min {

@@ -50,11 +50,11 @@ impl KeptUnitsContinue {
     /// Fails if a restarted node announces its new cell, and an instance or a task that still runs there stays assigned
     /// to the old incarnation that the cluster was waiting for.
     fn check_returning_cells(&self, committed: &Committed) -> Result<(), String> {
-        for (place, event) in committed.events.iter().enumerate() {
+        for (position, event) in committed.events.iter().enumerate() {
             let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
             let incarnation = cell.incarnation;
             let is_known_cell = committed.before.lrps.cell_of(incarnation).is_some();
-            let earlier_events = &committed.events[..place];
+            let earlier_events = &committed.events[..position];
             if is_known_cell || ends_wait_for(earlier_events, incarnation.node) {
                 continue;
             }

@@ -58,5 +58,5 @@ pub(crate) fn refused(
         invariant.observe(&Observation::Tailed { seen: &seen, log })
     };
     let refusals = steps.into_iter().map(|step| observe(step).is_err()).collect::<Vec<_>>();
-    refusals.iter().enumerate().filter(|(_, is_refused)| **is_refused).map(|(place, _)| place).collect()
+    refusals.iter().enumerate().filter(|(_, is_refused)| **is_refused).map(|(position, _)| position).collect()
 }

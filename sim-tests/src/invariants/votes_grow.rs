@@ -58,12 +58,12 @@ impl Votes {
 
     /// Notes a durable vote. Returns whether it was written before.
     fn save(&mut self, vote: Ballot) -> bool {
-        let place = self.written.iter().position(|written| *written == vote);
+        let position = self.written.iter().position(|written| *written == vote);
         self.set_saved(Some(vote));
-        if let Some(place) = place {
-            self.written.drain(..=place);
+        if let Some(position) = position {
+            self.written.drain(..=position);
         }
-        place.is_some()
+        position.is_some()
     }
 
     /// Notes the vote that a node finds at its start. Returns whether it is the saved one, or one written since.

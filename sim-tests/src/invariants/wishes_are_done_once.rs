@@ -130,8 +130,8 @@ impl WishesAreDoneOnce {
     /// response may be later than that of its command.
     fn take_matching_command(&mut self, index: u64, asked: &Asked) -> bool {
         for (_, granted) in self.granted.range_mut(..=index).rev() {
-            if let Some(place) = granted.iter().position(|command| matches_call(command, asked)) {
-                granted.swap_remove(place);
+            if let Some(position) = granted.iter().position(|command| matches_call(command, asked)) {
+                granted.swap_remove(position);
                 return true;
             }
         }

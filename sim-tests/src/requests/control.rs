@@ -197,9 +197,9 @@ impl ControlClient {
     }
 
     /// Approves or rejects the first waiting approval of a request, if there is one. Records the decision and its
-    /// outcome in `decided`, for the checks at the end. `place` is the position of the request in `asked`.
-    async fn decide(&mut self, place: usize, id: &str) {
-        let Some(detail) = self.poll_request(place, id).await else { return };
+    /// outcome in `decided`, for the checks at the end. `position` is the position of the request in `asked`.
+    async fn decide(&mut self, position: usize, id: &str) {
+        let Some(detail) = self.poll_request(position, id).await else { return };
         let Some(awaited) = detail.awaiting.first() else { return };
         let try_no = self.caller.rng.random_bool(NAMES_TRY_ODDS).then_some(awaited.try_no);
         if self.caller.rng.random_bool(THINKS_ODDS) {
@@ -325,8 +325,8 @@ impl ControlClient {
     }
 
     /// Reads a request, which must be there unless it was deleted. If it has ended, records its final state at
-    /// `place` in `asked`.
-    async fn poll_request(&mut self, place: usize, id: &str) -> Option<RequestDetail> {
+    /// `position` in `asked`.
+    async fn poll_request(&mut self, position: usize, id: &str) -> Option<RequestDetail> {
         let answer = self.caller.call(Method::GET, format!("/cluster/v1/requests/{id}"), "").await;
         let Answer::Response(response) = answer else { return None };
         if self.caller.is_trimmed(id, &response) {
@@ -335,7 +335,7 @@ impl ControlClient {
         let detail: RequestDetail = self.caller.parse_or_report("a read of a request", &response)?;
         let ends = [State::Complete, State::Fail, State::Stopped];
         if let Some(end) = ends.into_iter().find(|end| end.name() == detail.state) {
-            self.caller.note_end(place, end);
+            self.caller.note_end(position, end);
         }
         Some(detail)
     }

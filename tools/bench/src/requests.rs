@@ -300,9 +300,9 @@ mod tests {
     use super::*;
 
     /// The request at this place of the list.
-    fn request(place: usize) -> Request {
+    fn request(position: usize) -> Request {
         Request {
-            id: place.to_string(),
+            id: position.to_string(),
             kind: "one-sleep".to_owned(),
             state: State::Complete,
             user: String::new(),

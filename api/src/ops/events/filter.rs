@@ -80,8 +80,8 @@ impl Kinds {
         let mut wanted = [false; ALL_EVENT_KINDS.len()];
         for (_, list) in query::parameters(query).filter(|(name, _)| name == "kind") {
             for kind in list.split(',') {
-                let place = ALL_EVENT_KINDS.iter().position(|known| *known == kind);
-                wanted[place.ok_or_else(|| unknown(kind))?] = true;
+                let position = ALL_EVENT_KINDS.iter().position(|known| *known == kind);
+                wanted[position.ok_or_else(|| unknown(kind))?] = true;
             }
         }
         Ok(if wanted.contains(&true) { Self(wanted) } else { Self::default() })

@@ -216,12 +216,12 @@ mod tests {
         lines.iter().map(|line| &*line.text).collect()
     }
 
-    /// The lines of a standard output that is read up to `place` while the try runs, and then from the
+    /// The lines of a standard output that is read up to `position` while the try runs, and then from the
     /// archive.
-    fn read_in_two(output: &[u8], place: usize) -> Vec<String> {
+    fn read_in_two(output: &[u8], position: usize) -> Vec<String> {
         let mut lines = Lines::default();
         let mut found = Vec::new();
-        lines.take(&[piece(OutputStream::Stdout, 0, &output[..place])], &mut found);
+        lines.take(&[piece(OutputStream::Stdout, 0, &output[..position])], &mut found);
         lines.take_rest(&kept(output), &kept(b""), &mut found);
         texts(&found).into_iter().map(str::to_owned).collect()
     }
@@ -230,17 +230,17 @@ mod tests {
     fn lines_end_with_line_feeds_and_carriage_returns() {
         let output = "one\n\n10%\r20%\rtwo\r\n\r\nGrüße, 世界\nend".as_bytes();
         let expected = ["one", "", "10%", "20%", "two", "", "Grüße, 世界", "end"];
-        for place in 0..=output.len() {
-            assert_eq!(read_in_two(output, place), expected, "{place}");
+        for position in 0..=output.len() {
+            assert_eq!(read_in_two(output, position), expected, "{position}");
         }
     }
 
     #[test]
     fn no_line_is_lost_or_repeated_if_the_output_is_not_text() {
         let output = b"caf\xe9\nna\xefve\xff\n\x80\nend\n";
-        for place in 0..=output.len() {
+        for position in 0..=output.len() {
             let expected = ["caf\u{fffd}", "na\u{fffd}ve\u{fffd}", "\u{fffd}", "end"];
-            assert_eq!(read_in_two(output, place), expected, "{place}");
+            assert_eq!(read_in_two(output, position), expected, "{position}");
         }
     }
 

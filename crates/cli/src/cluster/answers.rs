@@ -58,9 +58,9 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
             responses.retain(|response| response.node_id != Some(id));
             // Keep the responses in the order of the ids.
-            let place = responses.partition_point(|response| response.node_id < Some(id));
+            let position = responses.partition_point(|response| response.node_id < Some(id));
             responses.insert(
-                place,
+                position,
                 NodeResponse { address: address.clone(), node_id: Some(id), result: Ok(status) },
             );
         }

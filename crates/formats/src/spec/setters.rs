@@ -68,8 +68,8 @@ fn search(nodes: &[Node], node: &Node, arg: &str, setters: &[usize]) -> Option<u
 mod tests {
     #[test]
     fn in_all_graphs_of_five_nodes_the_setter_is_the_last_ancestor_that_sets_the_arg() {
-        let node = |place| {
-            format!("n{place}: {{category: job, type: t, args: [{{expected: a}}], sets: [{{arg: a}}]}}")
+        let node = |position| {
+            format!("n{position}: {{category: job, type: t, args: [{{expected: a}}], sets: [{{arg: a}}]}}")
         };
         let nodes = (0..5).map(node).collect::<Vec<_>>().join(", ");
         let text = format!("sequences: {{s: {{args: {{required: [{{name: a}}]}}, nodes: {{{nodes}}}}}}}");
@@ -81,14 +81,15 @@ mod tests {
                 bits >> 31 == 1
             };
             let mut sequence = specs.sequence("s").unwrap().clone();
-            for (place, node) in sequence.nodes.iter_mut().enumerate() {
-                node.deps = (0..place).filter(|_| next_bit()).collect();
-                node.sets.retain(|_| place < 4 && next_bit());
-                node.args.retain(|_| !matches!(place, 2 | 3) || next_bit());
+            for (position, node) in sequence.nodes.iter_mut().enumerate() {
+                node.deps = (0..position).filter(|_| next_bit()).collect();
+                node.sets.retain(|_| position < 4 && next_bit());
+                node.args.retain(|_| !matches!(position, 2 | 3) || next_bit());
             }
             super::record(&mut sequence.nodes);
             for node in sequence.nodes.iter().filter(|node| !node.args.is_empty()) {
-                let last = sequence.ancestors(node).find(|place| !sequence.nodes[*place].sets.is_empty());
+                let last =
+                    sequence.ancestors(node).find(|position| !sequence.nodes[*position].sets.is_empty());
                 assert_eq!(node.setters.get("a").copied(), last, "{sequence:#?}");
             }
         }

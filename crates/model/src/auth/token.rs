@@ -111,10 +111,10 @@ mod tests {
     fn hashes_are_the_same_in_all_their_bytes_or_not_at_all() {
         let hash = SecretHash([7; 32]);
         assert!(hash.is(&SecretHash([7; 32])));
-        for place in 0..32 {
+        for position in 0..32 {
             let mut other = hash;
-            other.0[place] ^= 0x80;
-            assert!(!hash.is(&other), "byte {place}");
+            other.0[position] ^= 0x80;
+            assert!(!hash.is(&other), "byte {position}");
         }
         assert_eq!(format!("{hash:?}"), "SecretHash(..)");
     }

@@ -100,9 +100,9 @@ pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: b
         }
         let others = || claimants(lrps, host).filter(|(_, other)| other.guid != desired.guid);
         let can_share = !is_port(host) || &*desired.definition.domain != DEFAULT_DOMAIN;
-        for (place, (rank, other)) in others().enumerate() {
+        for (position, (rank, other)) in others().enumerate() {
             // Before cluster version 5, a waiting claim got the rank 0 too.
-            let has_valid_rank = place == 0 || rank > 0;
+            let has_valid_rank = position == 0 || rank > 0;
             if can_share && is_same_domain(other) && has_valid_rank {
                 return rank;
             }

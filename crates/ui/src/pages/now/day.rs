@@ -113,14 +113,14 @@ fn chart(day: &Day) -> Markup {
         figure.hours {
             svg viewBox={ "0 0 " (STEP * day.hours.len()) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                 aria-label="Requests that ended in each hour" {
-                @for (place, hour) in day.hours.iter().enumerate() {
+                @for (position, hour) in day.hours.iter().enumerate() {
                     g {
                         title {
-                            (ago(day.hours.len() - 1 - place)) ": "
+                            (ago(day.hours.len() - 1 - position)) ": "
                             (hour.ended) " ended, " (hour.failed) " failed, " (hour.stopped) " stopped"
                         }
                         @for (style, y, height) in hour.parts(highest) {
-                            rect class=(style.class()) x=(place * STEP) y=(y) width=(STEP - GAP)
+                            rect class=(style.class()) x=(position * STEP) y=(y) width=(STEP - GAP)
                                 height=(height) {}
                         }
                     }

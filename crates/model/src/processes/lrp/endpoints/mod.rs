@@ -387,11 +387,11 @@ impl EndpointTable {
         let instances = self.instances.range(first..).take_while(move |((name, _), _)| *name == list.name);
         instances.flat_map(move |((_, key), Instance { net, node })| {
             let zone = self.zones.get(node).map_or("", |zone| &**zone);
-            net.ports.iter().enumerate().map(move |(place, port)| Endpoint {
+            net.ports.iter().enumerate().map(move |(position, port)| Endpoint {
                 key,
                 address: &net.address,
                 port: *port,
-                is_first: place == 0,
+                is_first: position == 0,
                 zone,
             })
         })

@@ -586,9 +586,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let call = &mut self.calls.list[at];
         let mut args = std::mem::take(&mut call.args);
         let mut last_jobs = Vec::new();
-        for (place, node) in call.nodes.iter_mut().enumerate() {
+        for (position, node) in call.nodes.iter_mut().enumerate() {
             args.append(&mut node.exports);
-            if sequence.nodes[place].dependents.is_empty() {
+            if sequence.nodes[position].dependents.is_empty() {
                 last_jobs.push(node.span.expect("all nodes are built").last);
             }
         }

@@ -114,7 +114,7 @@ impl Calls {
     /// the one with which the sequence began.
     pub(super) fn arg_of(&self, at: NodeAt, node: &Node, arg: &str) -> Option<&JsonText> {
         let call = &self.list[at.call];
-        let exported = |place: usize| call.nodes[place].exports.get(arg);
+        let exported = |position: usize| call.nodes[position].exports.get(arg);
         // A node with empty lists sets nothing, so an earlier ancestor counts.
         let earlier = || self.specs.callee(&call.name)?.ancestors(node).find_map(exported);
         let set_before = node.setters.get(arg).and_then(|setter| exported(*setter).or_else(earlier));
