@@ -62,10 +62,10 @@ impl ServedCertificates {
             let Some((chain, key)) = pem.rsplit_once(END_OF_CERTIFICATE) else { continue };
             let chain = format!("{chain}{END_OF_CERTIFICATE}");
             // An operator's own certificate may cover several hosts.
-            let is_own = source.is_own();
-            let listed_names = if is_own { names_in(&chain) } else { None };
+            let is_user_supplied = source.is_user_supplied();
+            let listed_names = if is_user_supplied { names_in(&chain) } else { None };
             let names = listed_names.unwrap_or_else(|| [host.clone()].into());
-            candidates.push(Candidate { host: host.clone(), names, expires_at, is_own });
+            candidates.push(Candidate { host: host.clone(), names, expires_at, is_user_supplied });
             all.push(ProxyCertificate { host: host.clone(), expires_at, chain, key: key.to_owned() });
         }
         let chosen = choice::choose(&hosts, &candidates, api.parts.clock.wall());

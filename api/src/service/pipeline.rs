@@ -108,19 +108,20 @@ impl Pipeline {
             auth::denials::record_for_denied_write(self.cluster().view().state(), head, error)
         });
         if let Some(denial) = denial {
+            // Boxed, so that this rare path does not enlarge the future of every HTTP request.
             Box::pin(auth::denials::record(&self.handlers.context, denial)).await;
         }
 
         let mut response =
             outcome.unwrap_or_else(|e| error_response(&e, api_family, &self.handlers.context.names()));
         if api_family == ApiFamily::Receptor {
-            self.access.share(head, &mut response);
+            self.access.add_cors_headers(head, &mut response);
         }
         if matches!(api_family, ApiFamily::Ui | ApiFamily::Live) {
             ui::add_security_headers(&mut response);
         }
-        // A browser would respond to a challenge to Basic with a prompt, keep the password, and send it for pages
-        // of other sites too.
+        // On `WWW-Authenticate: Basic`, a browser prompts for a password, caches it, and also sends it with cross-site
+        // requests. So the scripts of the web UI get the UI's own challenge.
         if browsers::is_from_ui_script(head.headers)
             && let Entry::Occupied(mut challenge) = response.headers_mut().entry(WWW_AUTHENTICATE)
         {

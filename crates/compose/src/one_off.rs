@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_client::{
-    Client, Extended, LogQuery, Mount, OneOff, Poller, ReadOptions,
+    Client, Extended, Mount, OneOff, Poller, ReadOptions,
     cluster::{Health, LrpManifest, LrpVersions, OwnMembers, StopRules},
     receptor::EnvironmentVariable,
     words::between,
@@ -135,30 +135,22 @@ impl<'a> OneOffContainer<'a> {
         let client = self.client;
         let guid = self.guid();
         let mut poller = Poller::new(self.wait_max);
-        // The timestamp of the last line shown, and how many lines had it. The next poll returns those lines again.
-        let mut since = None;
-        let mut lines_at_since = 0;
+        let mut cursor = output::LogCursor::default();
         while poller.tick().await {
             let Some(task) = poller.read(client.task(guid)).await? else { continue };
             if deployed::has_ended(&task) {
                 output::wait_for_last_line(client, guid).await;
             }
-            let mut lines_to_skip = lines_at_since;
-            let read =
-                output::for_each(client.task_logs(guid, LogQuery { since, ..LogQuery::default() }), |line| {
-                    if since == Some(line.at) && lines_to_skip > 0 {
-                        lines_to_skip -= 1;
-                    } else {
-                        lines_at_since = if since == Some(line.at) { lines_at_since + 1 } else { 1 };
-                        since = Some(line.at);
-                        lines_to_skip = 0;
-                        observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
-                    }
-                });
-            match poller.read(read).await {
-                // The task has not started on a cell.
+            let logs = client.task_logs(guid, cursor.begin_poll());
+            let forward_new_lines = output::for_each(logs, |line| {
+                if cursor.advance(line.at) {
+                    observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
+                }
+            });
+            match poller.read(forward_new_lines).await {
+                // The task has not started on a node.
                 Err(error) if error.status() == Some(400) => {}
-                read => drop(ignore_not_found(read)?),
+                result => _ = ignore_not_found(result)?,
             }
             if task.failed {
                 return Err(Error::refused(

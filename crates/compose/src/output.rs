@@ -5,6 +5,7 @@ use std::time::Duration;
 use capstan_client::{
     CallError, Client, LogQuery, LogStream, Poller, Stream, VolumeComparison, last_lines,
     receptor::{OutputEvent, OutputLine, Task},
+    spin_cycle::UtcTime,
 };
 use tokio::time::timeout;
 
@@ -15,6 +16,39 @@ const READ_TIME: Duration = Duration::from_secs(3);
 const FOUND_LINES: usize = 64;
 /// So many lines before a crash explain it.
 const CRASH_LINES: usize = 10;
+
+/// The position of a reader that polls a log by time. Each poll returns the lines with the newest time again.
+#[derive(Debug, Default)]
+pub(crate) struct LogCursor {
+    /// The time of the last new line.
+    since: Option<UtcTime>,
+    /// How many lines had that time.
+    lines_at_since: usize,
+    /// How many of those the present poll has yet to repeat.
+    lines_to_skip: usize,
+}
+
+impl LogCursor {
+    /// Returns the query for the next poll.
+    pub(crate) fn begin_poll(&mut self) -> LogQuery {
+        self.lines_to_skip = self.lines_at_since;
+        LogQuery { since: self.since, ..LogQuery::default() }
+    }
+
+    /// Moves past a line with the time `at`, and returns whether that line is new.
+    pub(crate) fn advance(&mut self, at: UtcTime) -> bool {
+        if self.since != Some(at) {
+            *self = Self { since: Some(at), lines_at_since: 1, lines_to_skip: 0 };
+            return true;
+        }
+        if self.lines_to_skip > 0 {
+            self.lines_to_skip -= 1;
+            return false;
+        }
+        self.lines_at_since += 1;
+        true
+    }
+}
 
 /// Opens a log stream, and calls `visit` with each line. Skips lines that are not valid JSON of an `OutputLine`.
 pub(crate) async fn for_each(

@@ -22,7 +22,7 @@ pub(super) fn preflight(headers: &HeaderMap) -> Response {
 }
 
 /// Allows the page's origin to read the response.
-pub(super) fn share(headers: &HeaderMap, response: &mut Response) {
+pub(super) fn allow_origin(headers: &HeaderMap, response: &mut Response) {
     let origin = headers.get(ORIGIN).filter(|origin| !matches!(origin.as_bytes(), b"" | b"*"));
     if let Some(origin) = origin {
         response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
@@ -56,7 +56,10 @@ mod tests {
     fn an_origin_is_echoed_unless_it_is_none() {
         for (origin, echoed) in [("http://e.com", true), ("null", true), ("*", false), ("", false)] {
             let mut response = empty(StatusCode::NOT_FOUND);
-            share(&HeaderMap::from_iter([(ORIGIN, HeaderValue::from_str(origin).unwrap())]), &mut response);
+            allow_origin(
+                &HeaderMap::from_iter([(ORIGIN, HeaderValue::from_str(origin).unwrap())]),
+                &mut response,
+            );
             let expected =
                 [("access-control-allow-origin", origin), ("access-control-allow-credentials", "true")];
             assert_eq!(shown(&response), if echoed { &expected[..] } else { &[] }, "{origin}");

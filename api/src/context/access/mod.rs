@@ -39,9 +39,9 @@ impl Access {
     }
 
     /// Adds the headers that let the calling page read the response.
-    pub(crate) fn share(&self, head: &RequestHead<'_>, response: &mut Response) {
+    pub(crate) fn add_cors_headers(&self, head: &RequestHead<'_>, response: &mut Response) {
         if self.cors {
-            cors::share(head.headers, response);
+            cors::allow_origin(head.headers, response);
         }
     }
 }

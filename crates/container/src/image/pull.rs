@@ -174,24 +174,26 @@ impl<'a> Pull<'a> {
         // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
         let layout = dir.join("layout");
         let blobs = dir.join("blobs/sha256");
+        // Discard the partial files of an earlier attempt, but keep its verified blobs.
         remove_all(&layout)?;
         remove_all(&dir.join("unpacked"))?;
-        let mut reported = Instant::now();
-        let report = || {
+        let mut reported_at = Instant::now();
+        let report_and_check_limits = || {
             // In this order, a blob that moves meanwhile does not count twice.
             let bytes = file_bytes(&blobs) + file_bytes(&layout);
-            if reported.elapsed() >= REPORT_EVERY {
+            if reported_at.elapsed() >= REPORT_EVERY {
                 log_progress(progress, format!("pulling {image}: {}", mib(bytes)));
-                reported = Instant::now();
+                reported_at = Instant::now();
             }
             check_size(store, bytes)?;
+            // The bytes are on the disk already, so this fails once they have reached its reserve.
             store.check_free_space(0)?;
             Ok(bytes)
         };
         if image.is_stored() {
-            return cluster::download(store, image, &blobs, report);
+            return cluster::download(store, image, &blobs, report_and_check_limits);
         }
-        skopeo::download(store, image, digest, dir, report)?;
+        skopeo::download(store, image, digest, dir, report_and_check_limits)?;
         let Index { manifests: (manifest,) } = read(&layout.join("index.json"))?;
         Ok(manifest.hex()?)
     }

@@ -49,7 +49,7 @@ pub enum JobSignature {
         sets_more: bool,
     },
     /// The type exists, but does not describe itself, for this reason.
-    Silent(String),
+    Undescribed(String),
     /// There is a file for the type, but it cannot be run, for this reason.
     Unusable(String),
 }
@@ -82,14 +82,14 @@ fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>)
             check_args(node, args, findings);
             check_sets(node, sets, *sets_more, findings);
         }
-        Some(JobSignature::Silent(reason)) => {
+        Some(JobSignature::Undescribed(reason)) => {
             let message = format!("job type '{}' does not describe itself: {reason}", kind.value);
             findings.warning(Rule::J1, kind.at, message);
         }
         Some(JobSignature::Unusable(reason)) => {
             findings.error(Rule::J1, kind.at, invalid("type", &kind.value, "a job type") + ": " + reason);
         }
-        None if jobs.others.include(&kind.value) => {}
+        None if jobs.others.may_include(&kind.value) => {}
         None => {
             let usable =
                 jobs.known.iter().filter(|(_, signature)| !matches!(signature, JobSignature::Unusable(_)));
@@ -102,7 +102,7 @@ fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>)
 impl OtherTypes {
     /// Whether a job type called `name` may exist although it is not known. All `lrp/` types are built in, so no plugin
     /// has such a name.
-    pub(super) fn include(self, name: &str) -> bool {
+    pub(super) fn may_include(self, name: &str) -> bool {
         match self {
             Self::Any => true,
             Self::Plugins => !name.starts_with("lrp/"),

@@ -139,15 +139,11 @@ fn job_call_problems(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {
                 .collect()
         }
         Some(JobSignature::Unusable(reason)) => vec![(Rule::J1, format!("job type '{name}': {reason}"))],
-        None if !jobs.others.include(name) => {
-            vec![(
-                Rule::J1,
-                format!(
-                    "there is no job type '{name}'{}",
-                    did_you_mean(name, jobs.known.keys().map(|known| &**known))
-                ),
-            )]
+        Some(JobSignature::Undescribed(_)) => Vec::new(),
+        None if jobs.others.may_include(name) => Vec::new(),
+        None => {
+            let suggestion = did_you_mean(name, jobs.known.keys().map(|known| &**known));
+            vec![(Rule::J1, format!("there is no job type '{name}'{suggestion}"))]
         }
-        Some(JobSignature::Silent(_)) | None => Vec::new(),
     }
 }

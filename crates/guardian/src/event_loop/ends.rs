@@ -24,7 +24,7 @@ impl EventLoop {
         for report in self.instances.reap(buffer)? {
             self.send(&report);
         }
-        self.keepers.forget_ended();
+        self.keeper_pool.forget_ended();
         let orphans = self.orphans()?;
         processes::kill_all(&orphans);
         for orphan in orphans {
@@ -55,7 +55,7 @@ impl EventLoop {
             if let Some(keeper) = child.take_idle_keeper()
                 && self.purge.is_none()
             {
-                self.keepers.put_back(keeper, now);
+                self.keeper_pool.put_back(keeper, now);
             }
             if let Some(report) = child.into_report() {
                 self.report_end(key, report);
@@ -84,8 +84,9 @@ impl EventLoop {
     /// dropped from the pool.
     fn orphans(&self) -> io::Result<Vec<Pid>> {
         let mut keepers = self.instances.keepers();
-        keepers
-            .extend(self.register.running().filter_map(|(_, child)| child.pid()).chain(self.keepers.pids()));
+        keepers.extend(
+            self.register.running().filter_map(|(_, child)| child.pid()).chain(self.keeper_pool.pids()),
+        );
         Ok(processes::own_children()?.into_iter().filter(|pid| !keepers.contains(pid)).collect())
     }
 

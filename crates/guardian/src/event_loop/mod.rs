@@ -69,7 +69,7 @@ pub(crate) struct EventLoop {
     /// The directory with the files of those tries, and with the workspaces.
     kept_in: Option<OsString>,
     instances: Instances,
-    keepers: KeeperPool,
+    keeper_pool: KeeperPool,
     spool: Spool,
     lease: Lease,
     incarnation: Option<Incarnation>,
@@ -142,7 +142,7 @@ impl EventLoop {
             kept_in: None,
             awaits_successor: false,
             instances,
-            keepers: KeeperPool::default(),
+            keeper_pool: KeeperPool::default(),
             lease: Lease::default(),
             incarnation: None,
             purge: None,
@@ -212,7 +212,7 @@ impl EventLoop {
             self.send(&response);
         }
 
-        self.keepers.tick(now);
+        self.keeper_pool.tick(now);
         self.report_ended_jobs(now)?;
         for id in self.spool.poll() {
             self.send(&ToNode::LogsFlushed { id });
@@ -288,7 +288,7 @@ impl EventLoop {
             .chain(self.next_deadline(BootTime::now()))
             .chain(next_sweep)
             .chain(self.instances.due_at())
-            .chain(self.keepers.due_at())
+            .chain(self.keeper_pool.due_at())
             .chain(self.spool.due_at())
             .chain(self.service.as_ref().and_then(Service::due_at))
             .min();

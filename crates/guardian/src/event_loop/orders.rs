@@ -207,12 +207,14 @@ impl EventLoop {
             .map(create_cgroup)
             .transpose()
             .map_err(|error| (StartStep::Limits, error))?;
-        Child::start(&mut self.keepers, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(|error| {
-            if let Some(cgroup) = &cgroup {
-                cgroup.remove();
-            }
-            (StartStep::Spawn, error)
-        })
+        Child::start(&mut self.keeper_pool, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(
+            |error| {
+                if let Some(cgroup) = &cgroup {
+                    cgroup.remove();
+                }
+                (StartStep::Spawn, error)
+            },
+        )
     }
 
     /// Starts a process of an instance. Reports its events so far before the response.
@@ -231,7 +233,8 @@ impl EventLoop {
         if let Some(service) = &mut self.service {
             service.note_instance_run();
         }
-        let (response, events) = self.instances.start(&mut self.keepers, &self.defaults, &incarnation, spec);
+        let (response, events) =
+            self.instances.start(&mut self.keeper_pool, &self.defaults, &incarnation, spec);
         for event in &events {
             self.send(event);
         }

@@ -117,7 +117,7 @@ impl EventLoop {
         let ends_incarnation = spared > PurgeExemption::Instances;
         if ends_incarnation {
             self.incarnation = None;
-            self.keepers = KeeperPool::default();
+            self.keeper_pool = KeeperPool::default();
             self.kept.detach(&self.lease, BootTime::now());
             let jobs_to_kill = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
             for (_, child) in jobs_to_kill {
@@ -144,9 +144,10 @@ impl EventLoop {
             PurgeExemption::Steps => self.instances.resumable_keepers(),
             PurgeExemption::Tries | PurgeExemption::Nothing => BTreeSet::new(),
         };
+        // `start_purge` has marked the jobs that must end: with `Nothing` all, and with `Tries` those without a grace period.
         let spared_jobs = self.register.running().filter(|(_, child)| !child.is_being_purged);
         spared.extend(spared_jobs.filter_map(|(_, child)| child.pid()));
-        spared.extend(self.keepers.pids());
+        spared.extend(self.keeper_pool.pids());
 
         let all_processes = processes::all()?;
         let mut to_kill = processes::descendants([Pid::this()], &all_processes);

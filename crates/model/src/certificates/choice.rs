@@ -14,7 +14,7 @@ pub struct Candidate {
     /// Its DNS names, in lower case.
     pub names: BTreeSet<String>,
     pub expires_at: Timestamp,
-    pub is_own: bool,
+    pub is_user_supplied: bool,
 }
 
 /// Chooses the certificates for the proxies. Returns, for each of `hosts` that gets one, the indexes in `candidates` of
@@ -55,7 +55,7 @@ pub fn choose<'a>(
     let needed_names: BTreeSet<&str> = best_names.iter().map(|(_, name)| *name).collect();
 
     // Drop each certificate whose needed names others have too. Own certificates, and those that expire late, go last.
-    usable.sort_by_key(|index| (candidates[*index].is_own, candidates[*index].expires_at));
+    usable.sort_by_key(|index| (candidates[*index].is_user_supplied, candidates[*index].expires_at));
     for index in usable {
         let names = || candidates[index].names.iter().map(String::as_str);
         let is_redundant =
@@ -97,10 +97,11 @@ mod tests {
         ] {
             let candidate = |text: &str| {
                 let words = Vec::from_iter(text.split(' ').map(String::from));
-                let is_own = words.len() > 2;
+                let is_user_supplied = words.len() > 2;
                 let expires_at = Timestamp(words[1].parse().unwrap());
-                let names = if is_own { &words[2..] } else { &words[..1] }.iter().cloned().collect();
-                Candidate { host: words[0].clone(), names, expires_at, is_own }
+                let names =
+                    if is_user_supplied { &words[2..] } else { &words[..1] }.iter().cloned().collect();
+                Candidate { host: words[0].clone(), names, expires_at, is_user_supplied }
             };
             let all = Vec::from_iter(stored.split(", ").map(candidate));
             let hosts = all.iter().map(|it| it.host.clone()).collect();

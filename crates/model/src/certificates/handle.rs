@@ -145,7 +145,7 @@ pub(crate) fn handle(
             );
             // Renew after two thirds of the lifetime. The user renews an own certificate.
             let renew_after = (*lifetime / 3 * 2).max(back_off(1));
-            let renew_at = if source.is_own() { None } else { Some(at.after(renew_after)) };
+            let renew_at = if source.is_user_supplied() { None } else { Some(at.after(renew_after)) };
             let issued =
                 Some(IssuedCertificate { source: source.clone(), expires_at: *expires_at, renew_at });
             let new_value = Some(Arc::new(HostRecord { issued, attempts: None }));

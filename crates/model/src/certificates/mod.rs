@@ -109,7 +109,7 @@ impl CertificateOrigin {
         matches!(self, Self::Acme { .. })
     }
 
-    pub fn is_own(&self) -> bool {
+    pub fn is_user_supplied(&self) -> bool {
         matches!(self, Self::Own { .. })
     }
 }

@@ -144,13 +144,18 @@ pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(Stri
 
 /// The hosts to forget. One without a route keeps its certificate until it expires, because CAs limit duplicates.
 pub fn unused(state: &State, routed_hosts: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
+    // A restored cluster changes nothing before its release.
     if state.is_held() {
         return Vec::new();
     }
+    // `None` means that a record has nothing to keep. It sorts before every time, and so counts as expired.
     let kept_until = |record: &HostRecord| {
-        let issued = record.issued.as_ref().filter(|issued| !issued.source.is_own());
-        let attempts = record.attempts.as_ref().map(|attempts| attempts.next_at.after(ATTEMPTS_KEPT));
-        issued.map(|issued| issued.expires_at).max(attempts)
+        // A certificate from a user's secret can be read from there again.
+        let issued = record.issued.as_ref().filter(|issued| !issued.source.is_user_supplied());
+        let expires_at = issued.map(|issued| issued.expires_at);
+        let backoff_kept_until =
+            record.attempts.as_ref().map(|attempts| attempts.next_at.after(ATTEMPTS_KEPT));
+        expires_at.max(backoff_kept_until)
     };
     let unrouted = state.certificates.iter().filter(|(host, _)| !routed_hosts.contains(*host));
     let mut unrouted: Vec<_> = unrouted.map(|(host, record)| (kept_until(record), host)).collect();

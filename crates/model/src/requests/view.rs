@@ -232,7 +232,7 @@ impl State {
     pub fn placed_under(&self, host: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
         let hands_over = self.hands_over(host);
         let placed = self.requests.placed_on(host.node).filter(move |(runner, ..)| *runner == host);
-        placed.map(move |job| self.running(job, hands_over))
+        placed.map(move |job| self.view_of_running_job(job, hands_over))
     }
 
     /// The tries that an incarnation has to run as an owner or a host, in the order of request and job.
@@ -248,7 +248,7 @@ impl State {
     /// The try of one job that an incarnation has to run.
     pub fn running_try(&self, owner: Incarnation, request: RequestId, job: JobId) -> Option<RunningTry<'_>> {
         let runs = self.requests.indexes.running.contains(&(owner, request, job));
-        runs.then(|| self.running((owner, request, job), self.hands_over(owner)))
+        runs.then(|| self.view_of_running_job((owner, request, job), self.hands_over(owner)))
     }
 
     /// Returns the tries that `owner` has to run, from the request `first` on.
@@ -257,21 +257,20 @@ impl State {
         let running = self.requests.indexes.running.range((owner, first, FIRST_JOB)..);
         running
             .take_while(move |(runner, ..)| *runner == owner)
-            .map(move |job| self.running(*job, hands_over))
+            .map(move |job| self.view_of_running_job(*job, hands_over))
     }
 
     /// Builds the view of a job from the index of running jobs. `hands_over` says whether the requests of `owner` go to
     /// other nodes.
-    fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
+    fn view_of_running_job(&self, (owner, request, job_id): OwnedJob, hands_over: bool) -> RunningTry<'_> {
         let live = self.requests.indexed(&request);
-        let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
+        let place = live.chain().place(job_id).expect("indexes name jobs of their request's chain");
         let spec = live.chain().job(place);
         let row = live.job_at(place);
 
-        let may_finish_during_drain = || {
-            ownership::is_draining_but_up(self, owner)
-                && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))
-        };
+        // A drain waits for steps that are not idempotent, and for requests whose workspace is on its node.
+        let drain_waits_for_try = || live.is_unrepeatable(place) || ownership::may_run(self, live, owner);
+        let may_finish_during_drain = || ownership::is_draining_but_up(self, owner) && drain_waits_for_try();
         let survives_restart = || {
             mutant!("restart-stops-steps", return false);
             self.awaits_successor(owner) && !live.grace(place).is_zero()
@@ -281,7 +280,7 @@ impl State {
         RunningTry {
             live,
             place,
-            id: TryId { epoch, ..live.try_id(owner, job, row.try_no) },
+            id: TryId { epoch, ..live.try_id(owner, job_id, row.try_no) },
             is_placed: live.is_placed(place),
             spec,
             job: row,

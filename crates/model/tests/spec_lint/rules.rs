@@ -188,7 +188,7 @@ fn jobs() -> JobTypes {
     };
     let types = [
         ("t", described(&[], &["k", "l"], false)),
-        ("silent", JobSignature::Silent("it does not respond".to_owned())),
+        ("silent", JobSignature::Undescribed("it does not respond".to_owned())),
         ("broken", JobSignature::Unusable("it is not executable".to_owned())),
         ("picky", described(&["p"], &["q"], false)),
         ("generous", described(&[], &[], true)),

@@ -34,6 +34,13 @@ const KEY: KeyHash = KeyHash([5; 32]);
 /// The id of a machine that joins.
 const JOINING_NODE: NodeId = NodeId(8);
 
+// The bits of the mode, which is the first byte of an input.
+/// The peer has opened the connection. Otherwise node 1 has.
+const PEER_DIALS: u8 = 1;
+/// The rest of the input is one payload. Otherwise it is a stream of frames.
+const PAYLOAD: u8 = 2;
+const ENCRYPTED: u8 = 4;
+
 /// Node 1. It admits nodes up to 7, and has made one invitation.
 struct FirstNode;
 
@@ -88,13 +95,12 @@ impl PeerService for FirstNode {
     }
 }
 
-/// The bits of the first byte select which side has dialled, whether the rest is a stream of frames or a
-/// payload, and whether the connection is encrypted.
+/// Runs a handshake in the mode that the first byte selects. The peer sends the rest.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
-    let has_dialled = mode & 1 == 0;
-    let is_payload = mode & 2 != 0;
-    let is_encrypted = mode & 4 != 0;
+    let has_dialled = mode & PEER_DIALS == 0;
+    let is_payload = mode & PAYLOAD != 0;
+    let is_encrypted = mode & ENCRYPTED != 0;
     let stream = if is_payload { messages::framed(rest) } else { rest.to_vec() };
     let tls = is_encrypted.then_some(TlsFacts { peer: KEY, exported: [9; 32] });
     Verdict::of(runtime::block_on(run_handshake(has_dialled, tls.as_ref(), &stream)))
@@ -143,8 +149,7 @@ async fn run_handshake(dialled: bool, tls: Option<&TlsFacts>, stream: &[u8]) -> 
     admitted.is_ok()
 }
 
-/// Returns a peer's hello for each mode of [`run`], and the messages of a machine that joins. The mode is the first
-/// byte.
+/// Returns a peer's hello for each mode of [`run`], and the messages of a machine that joins.
 fn seeds() -> Vec<Seed> {
     let framed = |messages: &[Message]| {
         let mut frames = BytesMut::new();
@@ -158,15 +163,16 @@ fn seeds() -> Vec<Seed> {
     let plain = framed(&[messages::hello()]);
     let encrypted = framed(&[messages::hello_2()]);
     let joins = framed(&[messages::join(), messages::join_request()]);
+    let seed = |name, mode: u8, sent: &[u8]| Seed::new(name, [&[mode], sent].concat());
     vec![
-        Seed::new("answers", [&[0][..], &plain].concat()),
-        Seed::new("dials", [&[1][..], &plain].concat()),
-        Seed::new("payload-answers", [&[2][..], &payload(messages::hello())].concat()),
-        Seed::new("payload-dials", [&[3][..], &payload(messages::hello())].concat()),
-        Seed::new("encrypted-answers", [&[4][..], &encrypted].concat()),
-        Seed::new("encrypted-dials", [&[5][..], &encrypted].concat()),
-        Seed::new("encrypted-payload-answers", [&[6][..], &payload(messages::hello_2())].concat()),
-        Seed::new("encrypted-payload-dials", [&[7][..], &payload(messages::hello_2())].concat()),
-        Seed::new("joins", [&[5][..], &joins].concat()),
+        seed("answers", 0, &plain),
+        seed("dials", PEER_DIALS, &plain),
+        seed("payload-answers", PAYLOAD, &payload(messages::hello())),
+        seed("payload-dials", PAYLOAD | PEER_DIALS, &payload(messages::hello())),
+        seed("encrypted-answers", ENCRYPTED, &encrypted),
+        seed("encrypted-dials", ENCRYPTED | PEER_DIALS, &encrypted),
+        seed("encrypted-payload-answers", ENCRYPTED | PAYLOAD, &payload(messages::hello_2())),
+        seed("encrypted-payload-dials", ENCRYPTED | PAYLOAD | PEER_DIALS, &payload(messages::hello_2())),
+        seed("joins", ENCRYPTED | PEER_DIALS, &joins),
     ]
 }

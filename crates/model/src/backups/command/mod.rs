@@ -188,6 +188,7 @@ impl BackupsCommand {
                 "began to restore lost images".to_owned()
             }
             Self::Restore(RestoreOrder { request, .. }) => {
+                // A caller chose these strings, so they are cut to bound the record.
                 let backup =
                     request.backup.as_ref().map(|id| format!(" from backup {id:.64}")).unwrap_or_default();
                 let copy = request.copy.as_ref().map(|name| format!(" as {name:.256}")).unwrap_or_default();
@@ -195,6 +196,7 @@ impl BackupsCommand {
             }
             Self::Cancel { job, .. } => format!("cancelled backup job {job}"),
             Self::Delete { backup } => format!("deleted backup {}", backup.short()),
+            // Only the leader proposes these, and they are not audited.
             Self::Claim { .. } | Self::Report { .. } => String::new(),
         }
     }

@@ -35,7 +35,8 @@ pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejec
 
     let mut repository = backups.repository().cloned().unwrap_or_default();
     let mut changes = Vec::new();
-    if repository.id == enable.id {
+    let is_same_repository = repository.id == enable.id;
+    if is_same_repository {
         // The user may have fixed the cause, so reset the failure counts. That makes each failed backup due again.
         for (subject, status) in backups.statuses().filter(|(_, status)| status.failure.is_some()) {
             let status = SubjectStatus { failures: 0, ..status.clone() };
@@ -47,13 +48,13 @@ pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejec
             return Err(BackupRefusal::Busy { number: job.number, kind: job.kind }.into());
         }
         events.extend(outcome::abandon_all(state, "the cluster has got another repository"));
-        changes
-            .extend(backups.records().map(|record| BackupsEvent::Record { id: record.id, new_value: None }));
-        changes.extend(
-            backups
-                .statuses()
-                .map(|(subject, _)| BackupsEvent::Status { subject: subject.clone(), new_value: None }),
-        );
+        for record in backups.records() {
+            changes.push(BackupsEvent::Record { id: record.id, new_value: None });
+        }
+        for (subject, _) in backups.statuses() {
+            changes.push(BackupsEvent::Status { subject: subject.clone(), new_value: None });
+        }
+        // The numbers of jobs keep growing, because the old jobs stay listed under theirs.
         repository =
             Repository { id: Arc::clone(&enable.id), last_job: repository.last_job, ..Repository::default() };
     }

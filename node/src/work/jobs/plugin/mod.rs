@@ -194,7 +194,7 @@ impl JobType for Plugin {
         async move {
             match plugin.manifest().await {
                 Ok(manifest) => manifest.signature(),
-                Err(error) => JobSignature::Silent(error.to_string()),
+                Err(error) => JobSignature::Undescribed(error.to_string()),
             }
         }
         .boxed()
