@@ -49,6 +49,7 @@ pub(crate) fn has(query: &str, name: &str) -> bool {
 /// [`InputError::Query`] for anything but a whole number from 1 on.
 pub(crate) fn limit(query: &str, page_max: usize) -> Result<usize, InputError> {
     let Some(text) = first(query, "limit") else { return Ok(page_max) };
+    // `parse` also accepts a leading `+`.
     let has_only_digits = text.bytes().all(|b| b.is_ascii_digit());
     match text.parse::<u64>() {
         Ok(limit) if has_only_digits && limit > 0 => {
@@ -134,7 +135,15 @@ mod tests {
         for (query, expected) in [("", 1_000), ("limit=1", 1), ("limit=1000", 1_000), ("limit=5000", 1_000)] {
             assert_eq!(limit(query, 1_000).unwrap(), expected, "{query}");
         }
-        for query in ["limit=0", "limit=", "limit=-1", "limit=+5", "limit=x", "limit=99999999999999999999"] {
+        for query in [
+            "limit=0",
+            "limit=",
+            "limit=-1",
+            "limit=+5",
+            "limit=%2B5",
+            "limit=x",
+            "limit=99999999999999999999",
+        ] {
             assert!(matches!(limit(query, 1_000), Err(InputError::Query { .. })), "{query}");
         }
     }

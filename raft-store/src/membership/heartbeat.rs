@@ -59,7 +59,7 @@ struct Inner {
     /// Incarnations that this leader is about to declare lost. It must not extend their leases until that is
     /// committed.
     given_up: BTreeSet<Incarnation>,
-    verdict: LeaderFindings,
+    findings: LeaderFindings,
     /// The last acknowledgement of this node.
     last_leader: Option<LastLeader>,
     /// It outlasts terms, so that a new leader knows at once which nodes are behind.
@@ -322,7 +322,7 @@ impl Heartbeats {
     }
 
     pub(crate) fn leader_findings(&self) -> LeaderFindings {
-        self.lock().verdict
+        self.lock().findings
     }
 
     pub(crate) fn last_leader(&self) -> Option<LastLeader> {
@@ -350,23 +350,23 @@ impl Heartbeats {
         self.lease.subscribe()
     }
 
-    /// Handles the leader's acknowledgement of a heartbeat that left at `sent`, and renews the lease. `reported` is
-    /// this node's checksum and `checksum` the majority's, each after its log index.
-    fn acknowledged(
+    /// Handles the leader's acknowledgement of a heartbeat, and renews the lease. Each checksum is a pair of a log index
+    /// and the checksum of the state at that index, so two are comparable only if their indexes are equal.
+    fn handle_acknowledgement(
         &self,
-        sent: Duration,
-        reported: Option<(u64, u128)>,
-        median: Option<Timestamp>,
-        checksum: Option<(u64, u128)>,
+        sent_at: Duration,
+        own_checksum: Option<(u64, u128)>,
+        median_clock: Option<Timestamp>,
+        majority_checksum: Option<(u64, u128)>,
     ) {
-        let diverged = match (reported, checksum) {
+        let diverged = match (own_checksum, majority_checksum) {
             (Some((index, mine)), Some((at, theirs))) if index == at => mine != theirs,
             _ => false,
         };
-        let skew_ms = median.map(|median| log_time::clock_skew_ms(self.clock.wall(), median));
+        let skew_ms = median_clock.map(|median| log_time::clock_skew_ms(self.clock.wall(), median));
         if diverged {
             tracing::error!(
-                index = reported.map(|(index, _)| index),
+                index = own_checksum.map(|(index, _)| index),
                 "this node's state differs from the majority's"
             );
         }
@@ -376,12 +376,12 @@ impl Heartbeats {
             tracing::warn!(skew_ms, "this node's wall clock is far from the median of the cluster");
         }
         let mut inner = self.lock();
-        // A divergence does not heal: the verdict stays until the node restarts with other data.
-        let before = inner.verdict;
-        inner.verdict =
+        // A divergence does not heal: the finding stays until the node restarts with other data.
+        let before = inner.findings;
+        inner.findings =
             LeaderFindings { skew_ms: skew_ms.or(before.skew_ms), diverged: before.diverged || diverged };
         drop(inner);
-        self.lease.send_replace(Some(sent + self.timing.lease));
+        self.lease.send_replace(Some(sent_at + self.timing.lease));
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -33,7 +33,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     if options.output == Output::Json {
         return Ok(console.json(&cell)?);
     }
-    console.line(described(&cell, console))?;
+    console.line(format_cell(&cell, console))?;
     if !cell.hosted.is_empty() {
         console.line(format!("\n{}", instances(&cell.hosted, (console.now)()).render(console)))?;
     }
@@ -41,21 +41,12 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
 }
 
 /// Formats the facts of a cell, followed by the name, kind and labels of its machine if the status has them.
-fn described(cell: &CellDetail, console: &Console) -> String {
+fn format_cell(cell: &CellDetail, console: &Console) -> String {
     let status = &cell.status;
     let state = console.painted(shade_of(status.state), status.state.name());
     let restart = restart(status, (console.now)());
     let [memory, disk, containers] = used(status);
-    let rootfs_providers = status.rootfs_providers.iter().map(|(scheme, names)| match &names[..] {
-        [] if scheme == "preloaded" => "nothing preloaded".to_owned(),
-        [] => format!("{scheme}:…"),
-        names => names.iter().map(|name| format!("{scheme}:{name}")).collect::<Vec<_>>().join(", "),
-    });
-    let machine_facts = status.name.as_deref().zip(status.kind).map(|(name, kind)| {
-        let labels = labels(&status.labels, status.reserved);
-        [("name", escape::line(name)), ("kind", kind.name().to_owned()), ("labels", or_dash(&labels))]
-    });
-    let cell_facts = [
+    let mut rows = vec![
         ("cell", escape::line(&status.cell_id)),
         ("node", status.node.to_string()),
         ("zone", or_dash(&status.zone)),
@@ -65,11 +56,29 @@ fn described(cell: &CellDetail, console: &Console) -> String {
         ("containers", containers),
         ("network", network(&status.isolation).to_owned()),
         ("not limited", unlimited(&status.isolation)),
-        ("rootfs", or_dash(&rootfs_providers.collect::<Vec<_>>().join(", "))),
+        ("rootfs", or_dash(&format_rootfs_providers(cell))),
         ("instances", status.instances.to_string()),
         ("tasks", or_dash(&cell.task_guids.join(", "))),
     ];
-    facts(cell_facts.into_iter().chain(machine_facts.into_iter().flatten()))
+    if let (Some(name), Some(kind)) = (&status.name, status.kind) {
+        rows.push(("name", escape::line(name)));
+        rows.push(("kind", kind.name().to_owned()));
+        rows.push(("labels", or_dash(&labels(&status.labels, status.reserved))));
+    }
+    facts(rows)
+}
+
+/// Lists the root file systems that a cell offers. A scheme without names stands for all of its URLs.
+fn format_rootfs_providers(cell: &CellDetail) -> String {
+    let mut items = Vec::new();
+    for (scheme, names) in &cell.status.rootfs_providers {
+        match &names[..] {
+            [] if scheme == "preloaded" => items.push("nothing preloaded".to_owned()),
+            [] => items.push(format!("{scheme}:…")),
+            names => items.extend(names.iter().map(|name| format!("{scheme}:{name}"))),
+        }
+    }
+    items.join(", ")
 }
 
 fn network(isolation: &CellIsolation) -> &'static str {

@@ -215,7 +215,7 @@ impl<'a> Converter<'a> {
             .map(|dep| dep.service.clone())
             .collect();
         let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
-        let local_volumes = self.writable_dirs(&mounts);
+        let local_volumes = self.assign_local_volumes(&mounts);
 
         let mut services: Vec<Service> = Vec::new();
         for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {

@@ -174,12 +174,13 @@ impl<'a> Converter<'a> {
     }
 
     /// Collects the local paths that the services mount, and assigns volumes to the writable directories among them.
-    pub(super) fn writable_dirs(&self, items: &[Vec<MountItem<'_>>]) -> LocalVolumes {
+    pub(super) fn assign_local_volumes(&self, items: &[Vec<MountItem<'_>>]) -> LocalVolumes {
         let mut writable = BTreeSet::new();
         let mut mounted = BTreeSet::new();
         for item in items.iter().flatten() {
             let MountSource::Local(path, _) = &item.source else { continue };
-            if !item.read_only && !self.loader.is_file(path) {
+            let is_writable_directory = !item.read_only && !self.loader.is_file(path);
+            if is_writable_directory {
                 writable.insert(path.clone());
             }
             mounted.insert(path.clone());

@@ -54,7 +54,7 @@ pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Documen
     let parser = Parser::new_from_str(source);
     let mut builder = TreeBuilder { source, parser, tokens, anchors, at, values, text_bytes, tags, repeated };
     let mut next_token = 0;
-    let root = builder.tree(&mut next_token, 0, None)?;
+    let root = builder.read_value(&mut next_token, 0, None)?;
     let tree = root.unwrap_or(Tree::new(Value::Null, builder.at));
 
     // The rest of the text must not have a second document.
@@ -77,32 +77,37 @@ pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Documen
 
 impl TreeBuilder<'_> {
     /// Reads the value at the token `next`, and advances it. `None` at the end of a list or a mapping.
-    /// `alias` is the position of the alias that is being expanded, if any.
-    fn tree(
+    /// `alias_at` is the position of the alias that is being expanded, if any.
+    fn read_value(
         &mut self,
         next: &mut usize,
         depth: usize,
-        alias: Option<Position>,
+        alias_at: Option<Position>,
     ) -> Result<Option<Tree>, ParseError> {
+        // The text is parsed on demand. Its tokens are kept, so that an alias can replay them.
         while self.tokens.len() <= *next {
             let Some(parsed) = self.parser.next() else { return Ok(None) };
             let (event, span) = parsed.map_err(|error| layout::syntax_error(self.source, &error))?;
             self.record(&event, span)?;
         }
+        let token = self.tokens[*next].clone();
         *next += 1;
-        let mut tree = match self.tokens[*next - 1].clone() {
-            Token::Value(tree) => Tree { at: alias.unwrap_or(tree.at), ..tree },
-            Token::Alias(mut anchor, at) => return self.tree(&mut anchor, depth, alias.or(Some(at))),
+        let mut tree = match token {
+            Token::Value(tree) => Tree { at: alias_at.unwrap_or(tree.at), ..tree },
+            // Replay the anchored value with a cursor of its own. It gets the position of the outermost alias.
+            Token::Alias(mut anchor_index, at) => {
+                return self.read_value(&mut anchor_index, depth, alias_at.or(Some(at)));
+            }
             Token::End => return Ok(None),
         };
         self.check_bounds(&tree, depth)?;
         match &mut tree.value {
             Value::List(items) => {
-                while let Some(item) = self.tree(next, depth + 1, alias)? {
+                while let Some(item) = self.read_value(next, depth + 1, alias_at)? {
                     items.push(item);
                 }
             }
-            Value::Mapping(entries) => *entries = self.entries(next, depth + 1, alias)?,
+            Value::Mapping(entries) => *entries = self.entries(next, depth + 1, alias_at)?,
             _ => {}
         }
         Ok(Some(tree))
@@ -113,12 +118,12 @@ impl TreeBuilder<'_> {
         &mut self,
         next: &mut usize,
         depth: usize,
-        alias: Option<Position>,
+        alias_at: Option<Position>,
     ) -> Result<Vec<(Text, Tree)>, ParseError> {
         let mut entries = Vec::new();
         let mut merged = Vec::new();
         let mut seen = BTreeSet::new();
-        while let Some(key) = self.tree(next, depth, alias)? {
+        while let Some(key) = self.read_value(next, depth, alias_at)? {
             let name = match (key.literal(), &key.value) {
                 (Some(name), _) => Text { value: name.to_owned(), at: key.at },
                 (None, Value::Null) => return Err(ParseError::new(key.at, "null is not allowed here")),
@@ -127,7 +132,7 @@ impl TreeBuilder<'_> {
             if !key.style.is_merge_key && !seen.insert(name.value.clone()) {
                 self.repeated.get_or_insert_with(|| name.clone());
             }
-            match self.tree(next, depth, alias)? {
+            match self.read_value(next, depth, alias_at)? {
                 Some(value) if key.style.is_merge_key => merge(value, &mut merged)?,
                 Some(value) => entries.push((name, value)),
                 None => break,

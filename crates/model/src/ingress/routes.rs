@@ -229,13 +229,15 @@ pub struct Backend {
 pub fn backends(lrps: &Lrps, guid: &ProcessGuid, port: Option<u16>) -> Vec<Backend> {
     let healthy = lrps.groups_of(guid).filter_map(|(key, _)| endpoints::listed(lrps, key));
     let stranded = endpoints::last_resorts(lrps, guid).map(|(_, instance)| instance);
+    let is_wanted = |container_port: u16| port.is_none_or(|port| port == container_port);
     let backends = healthy.chain(stranded).filter_map(|endpoints::Instance { net, .. }| {
-        let mapped =
-            net.ports.iter().find(|mapping| port.is_none_or(|port| port == mapping.container_port))?;
-        let port = net.proxy_port.as_ref().map_or(mapped.host_port, |tls| tls.port);
+        // An instance that does not map this port is not a backend.
+        let mapping = net.ports.iter().find(|mapping| is_wanted(mapping.container_port))?;
+        // One port with TLS serves all ports of a container, and the server name selects one of them.
+        let host_port = net.proxy_port.as_ref().map_or(mapping.host_port, |tls| tls.port);
         let host = &net.address;
         let is_ipv6 = host.contains(':');
-        let address = if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let address = if is_ipv6 { format!("[{host}]:{host_port}") } else { format!("{host}:{host_port}") };
         Some(Backend { address, tls: net.proxy_port.clone() })
     });
     backends.collect()

@@ -61,18 +61,22 @@ fn may_have_adopted(state: &State, host: Incarnation, tries: u32) -> bool {
 /// Checks that the delegated tries of a request match its live children one to one. For a child, also checks that its
 /// parent is live, and that a stop of the parent has reached it.
 fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), String> {
-    let delegated =
-        live.chain().places().filter(|job| matches!(live.job_at(*job).phase, JobPhase::Delegated { .. }));
-    let delegated: Vec<_> = delegated.map(|job| (job, live.job_at(job).try_no)).collect();
-    let parents = requests.children(live.id()).filter_map(|child| child.policy.parent);
-    let mut served: Vec<_> = parents.map(|parent| (parent.job, parent.try_no)).collect();
-    served.sort_unstable();
-    if delegated != served {
-        return Err(format!("it has delegated {delegated:?}, and has children for {served:?}"));
+    let is_delegated = |job: &_| matches!(live.job_at(*job).phase, JobPhase::Delegated { .. });
+    let delegated_jobs = live.chain().places().filter(is_delegated);
+    let delegated_tries: Vec<_> = delegated_jobs.map(|job| (job, live.job_at(job).try_no)).collect();
+    let links_of_children = requests.children(live.id()).filter_map(|child| child.policy.parent);
+    let mut tries_with_child: Vec<_> = links_of_children.map(|link| (link.job, link.try_no)).collect();
+    tries_with_child.sort_unstable();
+    if delegated_tries != tries_with_child {
+        return Err(format!(
+            "it has delegated {delegated_tries:?}, and has children for {tries_with_child:?}"
+        ));
     }
+
     let Some(link) = live.policy.parent else { return Ok(()) };
     let Some(parent) = requests.get(&link.request) else { return Err("it has outlived its parent".into()) };
     let is_parent_stopped = parent.progress.stopped_at.is_some();
+    // A closing request was stopped, but still runs its `finally`.
     let is_stopping = live.progress.stopped_at.is_some() || live.control.is_closing;
     if is_parent_stopped && !is_stopping {
         return Err("the stop of its parent has not reached it".into());

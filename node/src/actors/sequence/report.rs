@@ -41,6 +41,7 @@ impl Sequence {
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let upload_and_report = async move {
+            // A drop guard, which tells the node if this task panics.
             let _alarm = alarm;
             if let Some(grace) = upload_grace {
                 Box::pin(artifacts::upload(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
@@ -52,26 +53,27 @@ impl Sequence {
             if buggify!("buggify: the report of a try is late") {
                 tokio::time::sleep(SIMULATED_DELAY).await;
             }
-            let truncated_report = |stream_bytes_max| {
+            // If the report cannot hold all output, the output stays in a log on this machine.
+            let save_output_and_truncate = |stream_bytes_max| {
                 if outcome.needs_log(stream_bytes_max) {
                     tools.host.executor.write_log(key, &outcome);
                 }
                 outcome.to_report(stream_bytes_max)
             };
-            let mut report = truncated_report(stream_bytes_max);
+            let mut report = save_output_and_truncate(stream_bytes_max);
             loop {
                 let ended =
                     HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
                 match tools.host.link.report(ended).await {
                     Ok(reported) => {
                         failpoint!("try: reported, not forgotten");
-                        let Some(rejection) = reported.refusal() else { break };
+                        let Some(reason) = reported.refusal() else { break };
                         sometimes!("the report of a try is refused");
-                        tracing::info!(%rejection, "the report of a try was refused");
+                        tracing::info!(rejection = %reason, "the report of a try was refused");
                         let ReportOutcome::Rejected(rejection) = reported else { break };
                         let Some(lower_limit) = reduced_limit(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = lower_limit;
-                        report = truncated_report(stream_bytes_max);
+                        report = save_output_and_truncate(stream_bytes_max);
                     }
                     Err(error) if actor.connected() => {
                         capstan_model::mutant!("report-sent-once", break);

@@ -144,7 +144,7 @@ pub(super) fn own_host(
 }
 
 /// The host names of the cluster. A call to one node may have the name of another. `unlisted` is the host of
-/// this node, if it is not among the voters.
+/// this node, if it is not among the voters. Adds a problem for each name in `given` that is not a host name.
 pub(super) fn http_names(
     given: &[String],
     voters: &[Voter],
@@ -152,10 +152,10 @@ pub(super) fn http_names(
     problems: &mut Vec<String>,
 ) -> HostNames {
     for name in given {
-        // `is_host_and_port` needs a port, and any will do.
-        if !is_host_and_port(&format!("{name}:80"))
-            && let Some(remedy) = host_remedy(name)
-        {
+        // `is_host_and_port` needs a port, and any will do. Unlike `host_remedy`, it accepts `0.0.0.0`, which a caller
+        // on this machine can send as the host.
+        let is_valid_host = is_host_and_port(&format!("{name}:80"));
+        if !is_valid_host && let Some(remedy) = host_remedy(name) {
             problems.push(format!("http.names: \"{name}\" is not a host name: {remedy}"));
         }
     }

@@ -100,7 +100,7 @@ impl Reporter {
                 sometimes!("a report is refused");
                 tracing::warn!(leader = leader.0, reason, "the leader refused this node's heartbeat");
                 if capstan_model::mutant!("lease-renewed-by-refusal") {
-                    self.heartbeats.acknowledged(sent_at, None, None, None);
+                    self.heartbeats.handle_acknowledgement(sent_at, None, None, None);
                 }
                 return true;
             }
@@ -116,11 +116,11 @@ impl Reporter {
 
         let Some((median, checksum, committed)) = acknowledged else {
             if capstan_model::mutant!("lease-renewed-unacknowledged") {
-                self.heartbeats.acknowledged(sent_at, None, None, None);
+                self.heartbeats.handle_acknowledgement(sent_at, None, None, None);
             }
             return false;
         };
-        self.heartbeats.acknowledged(sent_at, own_checksum, median, checksum);
+        self.heartbeats.handle_acknowledgement(sent_at, own_checksum, median, checksum);
         self.heartbeats.lock().last_leader = Some(LastLeader { node: leader, at: wall, committed });
         true
     }

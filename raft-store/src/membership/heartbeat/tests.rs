@@ -124,7 +124,7 @@ fn only_the_checksum_of_a_majority_is_reported() {
 fn a_divergence_stays_reported() {
     let (_clock, heartbeats) = heartbeats();
     let acknowledged = |mine, theirs| {
-        heartbeats.acknowledged(SECOND, mine, None, theirs);
+        heartbeats.handle_acknowledgement(SECOND, mine, None, theirs);
         heartbeats.leader_findings().diverged
     };
     assert!(!acknowledged(Some((1_024, 5)), None));
@@ -139,12 +139,12 @@ fn the_lease_counts_from_the_sending_and_skew_lasts_until_the_next_report() {
     let (_clock, heartbeats) = heartbeats();
     let lease = heartbeats.lease();
     assert_eq!((*lease.borrow(), heartbeats.clock_sane()), (None, true));
-    heartbeats.acknowledged(98 * SECOND, None, Some(secs(8_990)), None);
+    heartbeats.handle_acknowledgement(98 * SECOND, None, Some(secs(8_990)), None);
     assert_eq!(*lease.borrow(), Some(98 * SECOND + Timing::default().lease));
     assert_eq!((heartbeats.leader_findings().skew_ms, heartbeats.clock_sane()), (Some(10_000), false));
-    heartbeats.acknowledged(99 * SECOND, None, None, None);
+    heartbeats.handle_acknowledgement(99 * SECOND, None, None, None);
     assert!(!heartbeats.clock_sane(), "without a median the clock is not judged");
-    heartbeats.acknowledged(100 * SECOND, None, Some(secs(8_999)), None);
+    heartbeats.handle_acknowledgement(100 * SECOND, None, Some(secs(8_999)), None);
     assert!(heartbeats.clock_sane());
 }
 

@@ -58,12 +58,15 @@ impl RequestDraft<'_> {
     /// Stops a request and its descendants. With `force`, no steps of `finally` run.
     pub(crate) fn stop(&mut self, request: RequestId, force: bool) {
         let Some(live) = self.live.get(&request) else { return };
+        // A request that never had an owner has run nothing, so it skips `finally`.
+        let has_started = live.progress.started_at.is_some();
+        let runs_finally = live.has_finally() && has_started && !force;
         if live.progress.stopped_at.is_some() {
             // A repeated stop matters only with `force`, which also ends the `finally` of descendants.
             if force {
                 self.stop_children(request, force);
             }
-        } else if live.has_finally() && live.progress.started_at.is_some() && !force {
+        } else if runs_finally {
             self.stop_before_finally(request);
         } else {
             self.record(WorkflowEvent::RequestStopped { request, at: self.at });

@@ -7,7 +7,7 @@ use std::iter;
 
 use super::{
     nodes::{Graph, Node},
-    squares::Field,
+    squares::SquareGrid,
     text::{self, NAME, SMALL},
 };
 use crate::layout::{BOX_GAP, BoxShape, GraphLayout, Line};
@@ -56,7 +56,7 @@ pub(super) struct NodeLayout {
     /// The nodes inside a group, below its head.
     pub(super) inside: Area,
     /// The squares of a list, at its bottom.
-    pub(super) grid: Option<Field>,
+    pub(super) grid: Option<SquareGrid>,
 }
 
 impl Rectangle {
@@ -127,26 +127,32 @@ impl Area {
 }
 
 impl NodeLayout {
-    /// Computes the size of a node: a box fits its texts, and a group its head, its inner nodes and its squares. The
-    /// caller sets the position.
+    /// Computes the size of a node. The caller sets the position.
     fn of(node: &Node<'_>, elements_per_square: usize) -> Self {
-        if node.is_box() {
-            let remark_width = text::width(node.called, SMALL) + text::width(" · 59m 59s", SMALL);
-            let text_width = name_width(node).max(remark_width.min(NAME_WIDTH_MAX)).max(TEXT_WIDTH_MIN);
-            let width = TEXT_LEFT + text_width + PADDING;
-            return Self {
-                frame: Rectangle { width, height: BOX_HEIGHT, ..Rectangle::default() },
-                ..Self::default()
-            };
-        }
+        if node.is_box() { Self::of_box(node) } else { Self::of_group(node, elements_per_square) }
+    }
 
+    /// A box fits its name, and the remark below it with the longest duration.
+    fn of_box(node: &Node<'_>) -> Self {
+        let longest_duration = " · 59m 59s";
+        let remark_width = text::width(node.called, SMALL) + text::width(longest_duration, SMALL);
+        let remark_width = remark_width.min(NAME_WIDTH_MAX);
+        let text_width = name_width(node).max(remark_width).max(TEXT_WIDTH_MIN);
+        let width = TEXT_LEFT + text_width + PADDING;
+        Self { frame: Rectangle { width, height: BOX_HEIGHT, ..Rectangle::default() }, ..Self::default() }
+    }
+
+    /// A group fits its head, its inner nodes and its grid of squares.
+    fn of_group(node: &Node<'_>, elements_per_square: usize) -> Self {
         let mut inside = Area::new(&node.inside, &columns(&node.inside), elements_per_square);
-        let grid = (!node.elements.is_empty()).then(|| Field::new(node.elements.len(), elements_per_square));
+        let grid =
+            (!node.elements.is_empty()).then(|| SquareGrid::new(node.elements.len(), elements_per_square));
+        // `TEXT_LEFT` includes the left padding, which the frame adds below.
         let head_width = TEXT_LEFT - PADDING + name_width(node) + text::width(&widest_remark(node), SMALL);
-        let width = head_width.max(inside.width).max(grid.map_or(0, Field::width));
+        let width = head_width.max(inside.width).max(grid.map_or(0, SquareGrid::width));
         inside.widen(width);
         let grid = grid.map(|grid| grid.fit(width));
-        let part_heights = [inside.height, grid.map_or(0, Field::height)];
+        let part_heights = [inside.height, grid.map_or(0, SquareGrid::height)];
         let content_height: i64 =
             part_heights.into_iter().filter(|height| *height > 0).map(|height| height + PADDING).sum();
         let frame = Rectangle {

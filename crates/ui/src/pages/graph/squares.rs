@@ -11,11 +11,11 @@ use maud::{Markup, html};
 use super::tally::{linked_job_id, style_of, word};
 use crate::{page::Row, pages::request::steps::title, parts::StatusStyle};
 
-/// The usual width of a field, in pixels.
+/// The usual width of a grid, in pixels.
 const WIDTH: usize = 384;
 /// The size of a square with the gap behind it, in pixels.
 const PITCH: usize = 8;
-/// The same in a field with few squares.
+/// The same in a grid with few squares.
 const LARGE_PITCH: usize = 14;
 const GAP: usize = 2;
 /// The most squares that are large.
@@ -23,7 +23,7 @@ const LARGE_MAX: usize = 240;
 
 /// The dimensions of the grid of squares that shows the elements of a list in a request's graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Field {
+pub(super) struct SquareGrid {
     /// The number of elements for which a square stands.
     each: usize,
     squares: usize,
@@ -49,7 +49,7 @@ struct Square<'a> {
     has_link: bool,
 }
 
-impl Field {
+impl SquareGrid {
     /// Lays out a grid with one square for every `each` elements. `pitch`, the distance from one square to the next, is
     /// smaller if there are many.
     pub(super) fn new(elements: usize, each: usize) -> Self {
@@ -58,7 +58,7 @@ impl Field {
         Self { each, squares, columns: squares.min(WIDTH / pitch), pitch }
     }
 
-    /// The field in a group of this width.
+    /// The grid in a group of this width.
     pub(super) fn fit(self, width: i64) -> Self {
         Self { columns: (width as usize / self.pitch).clamp(1, self.squares), ..self }
     }
@@ -75,14 +75,14 @@ impl Field {
 impl Elements<'_> {
     /// Renders a grid of squares with its top left corner at `(x, y)`, as one `svg` element for each row. Their ids
     /// begin with `id`.
-    pub(super) fn rows(&self, field: Field, id: &str, (x, y): (i64, i64)) -> Vec<Row> {
-        let squares = self.squares(field.each);
-        let steps = self.steps.chunks(field.columns * field.each);
-        let rows = squares.chunks(field.columns).zip(steps).enumerate().map(|(row_index, (squares, steps))| {
+    pub(super) fn rows(&self, grid: SquareGrid, id: &str, (x, y): (i64, i64)) -> Vec<Row> {
+        let squares = self.squares(grid.each);
+        let steps = self.steps.chunks(grid.columns * grid.each);
+        let rows = squares.chunks(grid.columns).zip(steps).enumerate().map(|(row_index, (squares, steps))| {
             let id = format!("{id}-{row_index}");
             let markup = html! {
-                svg.squares.large[field.pitch == LARGE_PITCH] id=(id) x=(x) y=(y + (row_index * field.pitch) as i64)
-                    width=(field.width()) height=(field.pitch) { (self.row(squares, steps, field.pitch)) }
+                svg.squares.large[grid.pitch == LARGE_PITCH] id=(id) x=(x) y=(y + (row_index * grid.pitch) as i64)
+                    width=(grid.width()) height=(grid.pitch) { (self.row(squares, steps, grid.pitch)) }
             };
             Row::new(id, markup)
         });

@@ -52,7 +52,7 @@ impl HostDriver {
             part,
         });
 
-        // It keeps the user of the node, so that no instance can write to the cache of the others.
+        // The helper runs as the user of the node, so that no instance can write to the shared cache.
         let (status, output) = self.run(self.helper(Subcommand::Transfer, &fetch, None), scope).await?;
         if status == transfer::WRONG_CHECKSUM {
             scope.say(
@@ -68,11 +68,11 @@ impl HostDriver {
             return Err(DriverError::Process(output));
         }
 
-        // The process writes the length, because the archive may be gone when another incarnation of the node
-        // asks again.
+        // The helper prints the size of the archive. A restarted node gets the result of this step again, and by then
+        // the file may be gone.
         let bytes = output.parse::<u64>().map_err(|_| DriverError::Process(output))?;
         if cache_key.is_empty() && matches!(tokio::fs::try_exists(&archive).await, Ok(false)) {
-            // A node of 0.2.0 began this step, and it had one place for all such archives.
+            // A node of 0.2.0 began this step. That version stored all uncached archives of an instance at one path.
             archive = downloads::path(directory, "", self.id);
         }
 
