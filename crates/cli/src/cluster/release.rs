@@ -67,7 +67,7 @@ async fn check_workers(client: &Client) -> Result<(), Failure> {
         unreachable.join(", ")
     );
     let next = format!(
-        "start those nodes; or, for each that is gone, run: capstan node remove {first} --lost --restore"
+        "give those nodes a new join token; or, for each that is gone, run: capstan node remove {first} --lost --restore"
     );
     Err(Failure::new(Exit::Refused, text, next))
 }
