@@ -35,6 +35,9 @@ pub(crate) struct WorkersArgs {
     /// Seconds for which all workers are partitioned from the servers
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     outage: u64,
+    /// Value for the cluster's setting `mapped_ports`, such as closed
+    #[arg(long, value_name = "VALUE")]
+    mapped_ports: Option<String>,
     /// Also write the figures to this file, as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,

@@ -49,6 +49,9 @@ impl<'a> Scenario<'a> {
     pub(super) async fn start(args: &'a WorkersArgs, workers: usize) -> anyhow::Result<Self> {
         let cluster = Cluster::start(&args.cluster).await?;
         let client = Client::new(cluster.addresses.iter().map(ToString::to_string).collect())?;
+        if let Some(value) = &args.mapped_ports {
+            client.put_setting("mapped_ports", value).await?;
+        }
         Ok(Self { args, workers, fleet: Fleet::default(), client, cluster })
     }
 
