@@ -10,6 +10,7 @@ use capstan_raft_store::peer::KnownPeer;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::GatewayState;
+use crate::net::link::CellInputs;
 
 /// The pause between two comparisons, in which the changes of a busy cluster add up.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -25,6 +26,8 @@ const IDLE_AFTER: Duration = Duration::from_secs(10);
 pub(super) struct FollowedState {
     pub(super) state: Arc<State>,
     pub(super) servers: Arc<[KnownPeer]>,
+    /// The log index of the first followed state with the present [`CellInputs`].
+    pub(super) cells_changed_at: u64,
 }
 
 /// Follows the cluster state whenever at least one worker is connected, and drops the followed state in between.
@@ -42,11 +45,17 @@ async fn follow(shared: &GatewayState) {
     let mut applied = shared.parts.cluster.watch();
     let mut changed_networks = BTreeSet::new();
     let mut networks_due = Instant::now();
+    let mut cell_inputs = CellInputs::default();
+    let mut cells_changed_at = 0;
     while !shared.sessions.is_empty() {
         applied.mark_unchanged();
         let state = Arc::new(shared.parts.cluster.view().state().clone());
         let servers = servers(&state);
-        let current = FollowedState { state: Arc::clone(&state), servers: Arc::clone(&servers) };
+        if cell_inputs.update(&state) {
+            cells_changed_at = state.index();
+        }
+        let current =
+            FollowedState { state: Arc::clone(&state), servers: Arc::clone(&servers), cells_changed_at };
         let previous = shared.followed.send_replace(Some(current));
         match previous {
             Some(before) if before.servers == servers => {

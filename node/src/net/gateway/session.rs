@@ -289,7 +289,7 @@ impl<'a> Session<'a> {
         let followed = self.shared.followed.borrow().clone();
         // A state that is older than the one the worker has seen would take its assignment back.
         let followed = followed.filter(|followed| followed.state.index() >= self.hello.index);
-        let Some(FollowedState { state, servers }) = followed else {
+        let Some(FollowedState { state, servers, cells_changed_at }) = followed else {
             sometimes!("a gateway lacks the state that its worker has seen");
             return Ok(());
         };
@@ -308,7 +308,12 @@ impl<'a> Session<'a> {
 
         let (current, message) = match &self.assignment {
             Some(sent) => {
-                let current = sent.refreshed(&state, worker);
+                let has_cell_changed = sent.index < cells_changed_at;
+                let current = if has_cell_changed {
+                    sent.refreshed(&state, worker)
+                } else {
+                    sent.refreshed_without_cell(&state, worker)
+                };
                 let difference = sent.difference(&current);
                 if difference.is_empty() && sent.index >= reported {
                     return Ok(());

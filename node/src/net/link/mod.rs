@@ -3,6 +3,7 @@
 //! They read an [`Assignment`] and send [`HostReport`]s. [`ServerLink`] serves both from the state of this node. A
 //! worker gets both through its gateway.
 
+mod cell_inputs;
 mod server;
 
 use std::{sync::Arc, time::Duration};
@@ -21,6 +22,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub(crate) use self::cell_inputs::CellInputs;
 pub use self::server::{ServerLink, propose};
 use crate::net::blobs::{BlobCall, BlobCaller, BlobReply};
 

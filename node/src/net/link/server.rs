@@ -5,16 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use capstan_api::ports::{SecretError, SecretKeys};
 use capstan_model::{
     blobs::BlobError,
-    cluster::labels::LabelTable,
     ids::Incarnation,
     machine::state::State,
     placement::assignment::{Assignment, HostReport, Networks},
-    processes::{
-        lrp::{
-            Lrps, network,
-            network_policy::{self, NetworkPolicy},
-        },
-        task::Tasks,
+    processes::lrp::{
+        network,
+        network_policy::{self, NetworkPolicy},
     },
     secrets::SecretName,
 };
@@ -25,7 +21,7 @@ use capstan_raft_store::{
 use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::watch;
 
-use super::{Link, LinkError, ReportOutcome};
+use super::{CellInputs, Link, LinkError, ReportOutcome};
 use crate::net::blobs::{BlobCall, BlobReply, BlobStore};
 
 /// Gives the actors that run work on a server their assignment, directly from its replicated state. Computes the
@@ -44,11 +40,7 @@ pub struct ServerLink {
 #[derive(Default)]
 struct CachedAssignment {
     assignment: Arc<Assignment>,
-    lrps: Lrps,
-    tasks: Tasks,
-    labels: LabelTable,
-    /// The cluster version.
-    version: u32,
+    cell_inputs: CellInputs,
 }
 
 impl ServerLink {
@@ -112,18 +104,11 @@ impl Link for ServerLink {
             return cached;
         }
 
-        let is_cell_unchanged = state.lrps.is_unchanged(&newest.lrps)
-            && state.tasks.is_unchanged(&newest.tasks)
-            && state.labels.is_unchanged(&newest.labels)
-            && state.version() == newest.version;
-        let refreshed = if is_cell_unchanged {
-            cached.refreshed_without_cell(state, me)
-        } else {
-            newest.lrps = state.lrps.clone();
-            newest.tasks = state.tasks.clone();
-            newest.labels = state.labels.clone();
-            newest.version = state.version();
+        let has_cell_changed = newest.cell_inputs.update(state);
+        let refreshed = if has_cell_changed {
             cached.refreshed(state, me)
+        } else {
+            cached.refreshed_without_cell(state, me)
         };
 
         if !refreshed.tries.ptr_eq(&cached.tries) || refreshed.workspaces != cached.workspaces {
