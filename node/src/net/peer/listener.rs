@@ -23,7 +23,6 @@ use super::{
     secure::FIRST_BYTES,
     serving::{self, EndOfService},
     socket,
-    worker_threads::WorkerThreads,
     workers::{self, WorkerPort},
 };
 use crate::net::frame::{Frames, ReadError};
@@ -39,8 +38,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 struct Port {
     shared: Arc<PeerNetState>,
     this: Arc<ThisNode>,
-    workers: Option<Arc<WorkerPort>>,
-    worker_threads: WorkerThreads,
+    workers: Option<WorkerPort>,
     log_limit: LogLimit,
 }
 
@@ -53,16 +51,7 @@ pub(super) async fn run(
 ) {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let closing = shared.closing.clone();
-    // The threads also have to end if the runtime drops this task while the net is open.
-    let stop_threads = closing.child_token();
-    let _stop_threads_on_drop = stop_threads.clone().drop_guard();
-    let port = Arc::new(Port {
-        shared,
-        this,
-        workers: workers.map(Arc::new),
-        worker_threads: WorkerThreads::until(stop_threads),
-        log_limit: LogLimit::default(),
-    });
+    let port = Arc::new(Port { shared, this, workers, log_limit: LogLimit::default() });
     while let Some(accepted) = closing.run_until_cancelled(accept(&listener, &connections)).await {
         match accepted {
             Ok((tcp, permit)) => {
@@ -119,12 +108,7 @@ async fn serve_by_first_bytes(
         (workers::WORK | workers::JOIN, Some(workers)) => {
             // Workers have their own limit, and must not use up the connections of peers.
             drop(permit);
-            let workers = Arc::clone(workers);
-            let shared = Arc::clone(&port.shared);
-            let serve = move |tcp| async move { workers.serve(tcp, first_bytes, &shared.tls).await };
-            let served = port.worker_threads.run(tcp, serve).await;
-            served
-                .map_err(|error| HelloError::Refused { reason: format!("cannot serve a worker: {error}") })?
+            workers.serve(tcp, first_bytes, &port.shared.tls).await
         }
         // The box keeps the large state of a peer's connection out of the task of each worker.
         _ => Box::pin(serve_peer(tcp, first_bytes, port, address)).await,

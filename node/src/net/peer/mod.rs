@@ -14,7 +14,7 @@
 //! * `listener`: accepts connections. `serving`: serves their calls.
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
-//! * `workers`: the connections of workers to the same port. `worker_threads`: the runtime that serves them.
+//! * `workers`: the connections of workers to the same port.
 //! * `message`: the messages. `progress`: notices large ones on a slow link.
 //! * `log_limit`: limits repeated log lines.
 //!
@@ -36,7 +36,6 @@ pub mod proof;
 mod secure;
 mod serving;
 mod socket;
-mod worker_threads;
 pub mod workers;
 
 use std::{
