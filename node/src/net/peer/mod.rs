@@ -14,7 +14,7 @@
 //! * `listener`: accepts connections. `serving`: serves their calls.
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
-//! * `workers`: the connections of workers to the same port.
+//! * `workers`: the connections of workers to the same port. `turns`: keeps them from delaying other tasks.
 //! * `message`: the messages. `progress`: notices large ones on a slow link.
 //! * `log_limit`: limits repeated log lines.
 //!
@@ -36,6 +36,7 @@ pub mod proof;
 mod secure;
 mod serving;
 mod socket;
+mod turns;
 pub mod workers;
 
 use std::{

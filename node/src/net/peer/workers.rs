@@ -25,6 +25,7 @@ use super::{
     message::{Message, WorkerApplicant},
     proof::TlsFacts,
     secure::Tls,
+    turns::Turns,
 };
 use crate::net::{
     frame::Frames,
@@ -145,13 +146,14 @@ pub struct WorkerPort {
     gateway: Gateway,
     connections: Semaphore,
     handshakes: Semaphore,
+    turns: Turns,
 }
 
 impl WorkerPort {
     pub fn new(cluster: ClusterHandle, gateway: Gateway, connections_max: usize) -> Self {
         let connections = Semaphore::new(connections_max);
         let handshakes = Semaphore::new(HANDSHAKES_MAX);
-        Self { cluster, gateway, connections, handshakes }
+        Self { cluster, gateway, connections, handshakes, turns: Turns::new() }
     }
 
     /// Serves a connection that began with `purpose`, until it ends.
@@ -172,7 +174,7 @@ impl WorkerPort {
             let node = Box::pin(self.admit(socket, &secured)).await?;
             debug!(%node, "a worker joined the cluster through this node");
         } else {
-            self.gateway.serve(socket, secured.peer).await;
+            self.turns.run(self.gateway.serve(socket, secured.peer)).await;
         }
         Ok(())
     }
