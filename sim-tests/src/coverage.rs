@@ -35,6 +35,7 @@ const RARE: &[&str] = &[
     "a schedule has missed several due times",
     "a schedule is fired that is not due",
     "an idempotency key may be forgotten during a run",
+    "an incident gets worse",
     "an old program stops, because the cluster has a version that it does not know",
     "an old version of the specs is dropped",
     "fault: all-move-before-votes",
@@ -180,6 +181,7 @@ const OF_PIPELINES: &[&str] = &[
     "a webhook is delivered twice",
     "an incident begins",
     "an incident ends",
+    "an incident gets worse",
     "the request of a trigger fires another one",
 ];
 

@@ -87,6 +87,8 @@ struct OldCluster<'a> {
     history: &'a [Operation],
     /// The time for the election of a leader.
     elections: Duration,
+    /// The time in which a new cluster must complete its work.
+    settled_within: Duration,
 }
 
 impl Backups {
@@ -111,13 +113,15 @@ impl Backups {
     }
 
     /// Makes new clusters of the backups and the disk that the clients have saved. The old cluster is healed,
-    /// and ends here. `elections` is the time for the election of a leader.
+    /// and ends here. `elections` is the time for the election of a leader, and `settled_within` that for the work that
+    /// a new cluster inherits.
     pub(crate) async fn begin_anew(
         &self,
         load: &BackupLoad,
         seed: u64,
         history: &[Operation],
         elections: Duration,
+        settled_within: Duration,
     ) {
         let machines = &self.world.machines;
         let mut rng = SmallRng::seed_from_u64(seed);
@@ -137,6 +141,7 @@ impl Backups {
             introductions: machines.net.introductions(),
             history,
             elections,
+            settled_within,
         };
         self.world.switch_off();
         witness::set_witness(None);

@@ -165,7 +165,7 @@ impl RunningCluster {
         cleaning.spawn_local(lrps::cleaner::clean(self.world.clone()));
         cleaning.spawn_local(control::cleaner::clean(self.world.clone()));
         trigger_load::settle(&mut Pipelines::idle(self.world.clone()).client(rng.random())).await;
-        settle(&self.world).await;
+        settle(&self.world, old.settled_within).await;
         sometimes!("a new cluster completes the work of the old one");
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
     ids::Incarnation,
+    machine::state::State,
     placement::assignment::{self, Assignment},
 };
 
@@ -14,8 +15,8 @@ use crate::{instances::short_guid, ledger::Committed, oracle::Observation};
 
 #[derive(Default)]
 pub(crate) struct AssignmentsAreTrue {
-    /// The index of the last assignment of each incarnation.
-    received: BTreeMap<Incarnation, u64>,
+    /// The last assignment that each incarnation has received.
+    received: BTreeMap<Incarnation, Assignment>,
     /// The assignments after the last entry.
     newest: BTreeMap<Incarnation, Assignment>,
 }
@@ -28,21 +29,7 @@ impl Invariant for AssignmentsAreTrue {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match *observation {
             Observation::Assigned { worker, assignment, state } => {
-                judged();
-                let node = worker.node;
-                let index = assignment.index;
-                let before = self.received.insert(worker, index).unwrap_or(0);
-                if before > index {
-                    return Err(format!("node {node} goes back from index {before} to {index}"));
-                }
-                match state.map(|state| Assignment::of(state, worker)) {
-                    Some(expected) if expected == *assignment => Ok(()),
-                    Some(expected) => Err(format!(
-                        "node {node} has updated its assignment from index {before} to {index}; {}",
-                        describe_errors(assignment, &expected)
-                    )),
-                    None => Err(format!("node {node} is at index {index}, which is not committed")),
-                }
+                self.check_received(worker, assignment, state)
             }
             Observation::Committed(committed) => self.check_changes_are_noticed(committed),
             _ => Ok(()),
@@ -70,6 +57,36 @@ fn describe_errors(assignment: &Assignment, expected: &Assignment) -> String {
 }
 
 impl AssignmentsAreTrue {
+    /// Fails if a worker receives an older assignment, or one that differs from `state`, the committed state at its index.
+    fn check_received(
+        &mut self,
+        worker: Incarnation,
+        assignment: &Assignment,
+        state: Option<&State>,
+    ) -> Result<(), String> {
+        judged();
+        let node = worker.node;
+        let index = assignment.index;
+        let previous = self.received.insert(worker, assignment.clone());
+        let before = previous.as_ref().map_or(0, |previous| previous.index);
+        if before > index {
+            return Err(format!("node {node} goes back from index {before} to {index}"));
+        }
+        let Some(state) = state else {
+            return Err(format!("node {node} is at index {index}, which is not committed"));
+        };
+
+        let expected = Assignment::of(state, worker);
+        // On one connection, a running try keeps the job that was sent first, such as the base images of a build.
+        let is_continued =
+            || previous.is_some_and(|previous| previous.refreshed(state, worker) == *assignment);
+        if expected == *assignment || is_continued() {
+            return Ok(());
+        }
+        let errors = describe_errors(assignment, &expected);
+        Err(format!("node {node} has updated its assignment from index {before} to {index}; {errors}"))
+    }
+
     /// Fails if an entry changes the assignment of a worker, and a gateway would not notice that.
     fn check_changes_are_noticed(
         &mut self,

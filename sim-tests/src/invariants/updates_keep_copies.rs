@@ -1,7 +1,7 @@
 //! An update replaces only instances of other versions, few at a time, and gives up an old copy only when the
 //! new one has been healthy for long enough. So a revert touches no instance of the good version.
 
-use capstan_invariants::verdicts::judged;
+use capstan_invariants::{may_run, verdicts::judged};
 use capstan_model::{
     ids::Incarnation,
     machine::{command::Command, event::Event, state::State},
@@ -79,7 +79,9 @@ fn steady_rollout<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'
 /// too many indexes are replaced at once, or if the instance has the wanted version.
 fn check_renewal(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady_rollout(committed, &key.guid)?;
-    if !is_undisturbed(committed, actual) {
+    // An old copy that a revert takes back must leave a node whose labels have changed meanwhile.
+    let has_labels = may_run(&committed.after, key, actual, actual.instance()?.cell.node);
+    if !has_labels || !is_undisturbed(committed, actual) {
         return None;
     }
     let lrps = &committed.after.lrps;
@@ -142,7 +144,9 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     });
     let former = before.group(key)?.instance.as_ref()?;
     let new = after.group(key)?.instance.as_ref()?;
-    let is_same = new.instance().is_some_and(|instance| instance.instance_guid == gone.instance_guid);
+    // After a revert, the copy may become the instance again, and then leave a node whose labels have changed.
+    let mut remaining = after.group(key)?.records().filter_map(|(_, actual)| actual.instance());
+    let is_same = remaining.any(|instance| instance.instance_guid == gone.instance_guid);
     let is_moved = [old, &**former, &**new].iter().any(|actual| !is_undisturbed(committed, actual));
     // A new copy on the same cell needs the data of the old one.
     let makes_way = new.instance().is_some_and(|instance| instance.cell.node == gone.cell.node)
@@ -152,7 +156,8 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     }
 
     judged();
-    let is_replaced = new.is_running() && new.version == current.wanted;
+    let has_run = new.is_running() || becomes_healthy(committed, key);
+    let is_replaced = has_run && new.version == current.wanted;
     // Beside the canaries, instances may get the good version back. After a failure, the newer copy stays.
     let is_final = matches!(current.stage, RolloutStage::Rolling | RolloutStage::Complete);
     if old.version == current.wanted && !is_replaced && is_final {
@@ -171,6 +176,16 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
         ));
     }
     None
+}
+
+/// Whether the instance of an index becomes healthy in this entry. A later command of the entry may kill it.
+fn becomes_healthy(committed: &Committed, key: &ActualKey) -> bool {
+    committed.events.iter().any(|event| match event {
+        Event::Lrp(LrpEvent::ActualChanged { key: changed, presence: Presence::Ordinary, before, after }) => {
+            changed == key && !before.is_running() && after.is_running()
+        }
+        _ => false,
+    })
 }
 
 /// Whether the instance has no reason to move in this entry: its cell is present and undrained both before and after

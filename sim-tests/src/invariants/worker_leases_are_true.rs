@@ -22,6 +22,8 @@ struct Silence {
     since: Instant,
     /// The time without heartbeats after which the leader may move its instances.
     allowed: Duration,
+    /// That time while its gateway works.
+    usual: Duration,
     /// Whether another gateway may have heard it since.
     has_dialled: bool,
     /// Whether an earlier outage was long enough. The leader's proposal may be committed late.
@@ -53,14 +55,15 @@ impl Invariant for WorkerLeasesAreTrue {
                 let was_long = self.workers.get(&worker).is_some_and(Silence::is_long);
                 let lease_age = now.saturating_sub(since);
                 let since = Instant::now() - lease_age;
-                self.workers.insert(
-                    worker,
-                    Silence { since, allowed: timing.silent_after(), has_dialled: false, was_long },
-                );
+                let usual = timing.silent_after();
+                self.workers
+                    .insert(worker, Silence { since, allowed: usual, usual, has_dialled: false, was_long });
             }
             Observation::WorkerDialled { worker } => {
                 for silence in self.silences_of(worker) {
                     silence.has_dialled = true;
+                    // If the new gateway reports a heartbeat, the usual time counts from that.
+                    silence.allowed = silence.allowed.min(silence.since.elapsed() + silence.usual);
                 }
             }
             Observation::GatewayLost { worker, silent_after } => {

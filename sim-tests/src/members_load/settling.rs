@@ -122,12 +122,12 @@ fn difference(world: &World, state: &State, raft: &RaftMembers) -> Option<String
     }
     // A replaced server stays a member while it has a volume, but gets no vote again.
     let has_replacement = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
-    let candidates = eligible.iter().filter(|node| voters.contains(node) || !has_replacement(**node));
-    let voters_max = candidates.count().min(state.settings.voters_max());
+    let candidates = eligible.iter().filter(|node| voters.contains(node) || !has_replacement(**node)).count();
+    let voters_max = candidates.min(state.settings.voters_max());
     // The cluster aims for an odd number of voters.
     let wanted = if voters_max.is_multiple_of(2) { voters_max.saturating_sub(1) } else { voters_max };
     // Two voters stay two after a loss, because both disks then have every write.
-    if voters.len() == wanted || (voters.len(), eligible.len()) == (2, 2) {
+    if voters.len() == wanted || (voters.len(), candidates) == (2, 2) {
         return None;
     }
     Some(format!("{voters:?} vote, and of {eligible:?} there should be {wanted}"))

@@ -10,6 +10,7 @@ use capstan_client::{
     spin_cycle::UtcTime,
 };
 use capstan_model::{
+    ingress::PROXY,
     machine::state::State,
     processes::{
         lrp::{
@@ -100,12 +101,28 @@ fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
     if finding.code == Problem::LostVolume && has_lost_volume {
         return true;
     }
+    // It may also leave a volume on a node that it has replaced.
+    let mut moves = on_replaced_nodes(&state).map(|volume| format!("capstan volume move {volume} "));
+    if moves.any(|command| finding.next.starts_with(&command)) {
+        return true;
+    }
+    // It may leave the ingress enabled, and the cleaner removes the LRP that it had in place of the proxy.
+    let lacks_proxy = state.certificates.config().is_some() && state.lrps.desired(PROXY).is_none();
+    if lacks_proxy && finding.evidence == format!("there is no LRP {PROXY}") {
+        return true;
+    }
     // An instance of version 6 has no filter until an operator restarts it.
     let mut restarts = without_filter(&state).map(|guid| format!("capstan lrp restart {guid}"));
     if restarts.any(|restart| finding.next_step.command == Some(restart)) {
         return true;
     }
     left_by_faults(world, AHEAD_MIN).any(|problem| problem == finding.code)
+}
+
+/// The names of the volumes on nodes that have a replacement.
+fn on_replaced_nodes(state: &State) -> impl Iterator<Item = &str> {
+    let is_replaced = |node| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
+    state.volumes.iter().filter(move |(_, volume)| is_replaced(volume.node)).map(|(name, _)| name.as_str())
 }
 
 /// The LRPs with a container that has started without a filter.

@@ -75,6 +75,9 @@ const STACKS: u64 = 0x57ac;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
+/// The same for a cluster that is restored from the middle of a scenario, where no case is left to stop the work. A step
+/// may run for 15 minutes. An update without a node and its revert each wait for ten.
+const SCENARIO_SETTLED_WITHIN: Duration = Duration::from_mins(25);
 
 /// The tailers of a run, until this is dropped.
 struct Tailing {
@@ -214,7 +217,7 @@ impl Participants<'_> {
             certificate_load::settle(&mut self.pipelines.client(plan.seed)).await;
         }
         secret_load::settle(world).await;
-        settle(world).await;
+        settle(world, SETTLED_WITHIN).await;
         // The clean-up keeps resetting all settings, which would undo the changes of the next two checks.
         drop(cleaning_up);
         log_load::settle(world, plan.seed ^ LOGS).await;
@@ -235,7 +238,12 @@ impl Participants<'_> {
         }
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
-            self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.election_time()).await;
+            let settled_within =
+                if plan.scenario.is_some() { SCENARIO_SETTLED_WITHIN } else { SETTLED_WITHIN };
+            let history = workload.history();
+            self.backups
+                .begin_anew(&plan.backups, seed, &history, self.election_time(), settled_within)
+                .await;
         }
     }
 
@@ -425,9 +433,9 @@ impl Participants<'_> {
     }
 }
 
-/// Waits until every request has ended and all desired instances run, or until `SETTLED_WITHIN` has passed. Then
+/// Waits until every request has ended and all desired instances run, or until `within` has passed. Then
 /// gives the final state to the invariants, which judge whatever is left.
-pub(crate) async fn settle(world: &World) {
+pub(crate) async fn settle(world: &World, within: Duration) {
     let start = Instant::now();
     let Machines { oracle, processes, instances, .. } = &*world.machines;
     let mut stopping = JoinSet::new();
@@ -447,7 +455,7 @@ pub(crate) async fn settle(world: &World) {
             && instances_match_desires::difference(&state, &units).is_none()
             && volumes_keep_their_data::pending_removal_or_transfer(&state).is_none()
             && updates_end::unfinished(&state).is_none();
-        if is_settled || start.elapsed() > SETTLED_WITHIN {
+        if is_settled || start.elapsed() > within {
             return oracle.observe(&Observation::Settled {
                 state: &state,
                 processes: &running,

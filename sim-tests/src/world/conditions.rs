@@ -13,7 +13,7 @@ use capstan_model::{
 use capstan_node::net::link::Link;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock, timing::Timing, witness::Voters};
 
-use super::World;
+use super::{EPOCH_NS, World};
 use crate::{
     instances::UnitProcess,
     net::{LastHeard, Place},
@@ -24,6 +24,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Every running node sends a heartbeat within this time.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
+/// Log time that is this far ahead of the true time has leapt.
+const LEAP_MIN: Duration = Duration::from_secs(5);
 
 /// A calm cluster at one moment.
 pub struct Conditions {
@@ -33,6 +35,8 @@ pub struct Conditions {
     pub(crate) voters: Voters,
     /// A lower bound of the present log time.
     pub(crate) log_time: Timestamp,
+    /// Whether log time has leapt ahead of the true time.
+    pub(crate) has_leapt: bool,
     /// `None` unless the wall clocks of all servers agree.
     pub(crate) wall: Option<Timestamp>,
     /// The incarnations that have a lease, and that no fault hinders.
@@ -102,12 +106,14 @@ impl World {
         let mut silent = heard.clone();
         silent.retain(|node, at| *node != leader && now - *at > HEARTBEAT_INTERVAL_MAX);
         let view = handle.view();
+        let has_leapt = state.log_time().since(Timestamp(EPOCH_NS).after(now)) >= LEAP_MIN;
         Some(Conditions {
             state,
             timing: self.timing().clone(),
             voters,
             // The leader estimates log time from the time since its last entry, less 2 %.
             log_time: view.state().log_time().after(view.age().mul_f64(0.98)),
+            has_leapt,
             wall: self.common_wall_clock(),
             healthy,
             silent,

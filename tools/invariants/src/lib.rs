@@ -206,7 +206,7 @@ pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualReco
     };
     if !is_right_node
         || !labels_are_kept::is_below_per_cell(state, key, actual, cell.incarnation)
-        || lacks_filter(state, key, actual, node)
+        || cannot_enforce(state, key, actual, node)
     {
         return false;
     }
@@ -239,11 +239,15 @@ pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualReco
     has_volumes && are_ports_free && bindings.cell.is_none_or(|pinned| pinned == node)
 }
 
-/// Whether the record needs an egress filter that the node cannot provide.
-fn lacks_filter(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
+/// Whether the record needs an egress filter or a disk limit that the node cannot provide.
+fn cannot_enforce(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     let lrp = &program.definition;
     let scope = network_policy::scope(state, network_policy::project_of(state, key.guid.as_str()));
-    network_policy::needs_filter(&scope, &lrp.rootfs, &lrp.sandbox, &lrp.egress_rules)
-        && !network_policy::can_filter(state, node)
+    let lacks_filter = network_policy::needs_filter(&scope, &lrp.rootfs, &lrp.sandbox, &lrp.egress_rules)
+        && !network_policy::can_filter(state, node);
+    let is_worker_before_v7 =
+        state.workers.get(node).is_some_and(|worker| worker.newest < capstan_model::machine::versions::V7);
+    let lacks_disk_limit = scope.enforces_diego_fields && lrp.disk_mb > 0 && is_worker_before_v7;
+    lacks_filter || lacks_disk_limit
 }

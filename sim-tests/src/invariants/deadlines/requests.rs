@@ -93,6 +93,14 @@ fn has_able_server(conditions: &Conditions, live: &LiveRequest) -> bool {
     conditions.state.nodes.values().any(|server| is_able(server))
 }
 
+/// The whole wait of a job that is between two tries.
+fn retry_wait(live: &LiveRequest, place: JobPlace) -> Duration {
+    let first = live.chain().job(place).retry_wait.as_ref().map_or(Duration::ZERO, |wait| wait.duration());
+    let earlier_waits = live.job_at(place).tries_failed.saturating_sub(1);
+    let backoff = live.policy.jobs.get(&place).and_then(|policy| policy.backoff.as_ref());
+    backoff.map_or(first, |backoff| backoff.wait_after(first, earlier_waits))
+}
+
 /// Returns the deadline and the condition that must end for a job; `None` if nothing is due.
 fn job_deadline(
     conditions: &Conditions,
@@ -107,7 +115,9 @@ fn job_deadline(
     let has_timed_out = live.try_deadline(place).is_some_and(|deadline| deadline <= conditions.log_time);
     match job.phase {
         JobPhase::RetryWait { until } if until <= conditions.log_time && may_start_jobs(conditions, live) => {
-            Some((AT_ONCE, "has had its backoff, and is not retried"))
+            // The owner times the wait with its monotonic clock, so a leap of log time does not shorten it.
+            let within = if conditions.has_leapt { retry_wait(live, place) } else { AT_ONCE };
+            Some((within, "has had its backoff, and is not retried"))
         }
         JobPhase::Awaiting { .. } if has_timed_out => {
             Some((AT_ONCE, "has exceeded its timeout, and still waits"))
