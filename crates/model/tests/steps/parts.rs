@@ -8,6 +8,7 @@ use capstan_model::{
         Cluster,
         labels::SetLabels,
         members::{InvitationId, KeyHash, free_id},
+        settings::Setting,
         workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
     },
     ids::{ClusterId, NodeId, RequestId},
@@ -262,6 +263,37 @@ fn items_spread_evenly_over_the_reachable_machines() {
     start(&mut world, "nap", 3);
     let owner = world.state().requests.get(&request(3)).unwrap().progress.owner.unwrap();
     assert_ne!(owner.node, NodeId(2), "it has the most free slots, but is unreachable");
+}
+
+#[test]
+fn an_overdue_request_with_a_placed_try_is_stopped_only_once() {
+    let step = "{run: x, where: {role: db}}";
+    let plain = format!("steps: {{a: {step}}}");
+    let guarded = format!("{plain}\nfinally: {{b: {step}}}");
+    for spec in [plain, guarded] {
+        let mut world = world_with(&[("far", &spec)], 2);
+        world.raise(versions::NEWEST);
+        world.apply(Command::SetSetting(Setting::parse("suspended_hours", "1").unwrap())).unwrap();
+        let create = world.build("far", &JsonMap::new()).unwrap().into_command(request(1), "".into());
+        world.apply(create).unwrap();
+        world.prepare_tries();
+        // The try continues on its host, and no node may own the request.
+        for node in 1..=4 {
+            world.apply(Command::DrainNode { node: NodeId(node), hold_alerts_secs: None }).unwrap();
+        }
+        world.wait(7_200);
+        let overdue = |world: &World| {
+            let state = world.state();
+            Vec::from_iter(state.requests.overdue(state.suspended_max(world.now()), world.now()))
+        };
+        assert!(overdue(&world).contains(&request(1)), "{spec}");
+
+        world.apply(Command::EndSuspended { request: request(1) }).unwrap();
+        assert_eq!(overdue(&world), [], "{spec}");
+        let placed = world.running().find(|running| running.is_placed).unwrap().id;
+        world.end(placed, TryEnd::Stopped, &JsonMap::new()).unwrap();
+        assert_eq!(world.state().requests.len(), 0, "{spec}");
+    }
 }
 
 #[test]

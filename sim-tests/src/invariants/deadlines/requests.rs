@@ -74,7 +74,7 @@ fn overdue_condition(conditions: &Conditions, live: &LiveRequest) -> Option<&'st
         Some("belongs to a node that has ended")
     } else if live.state() == RequestState::Suspended && has_able_server(conditions, live) {
         Some("is suspended, although a server could run it")
-    } else if has_passed(suspended_until) {
+    } else if has_passed(suspended_until) && !state.requests.awaits_stopped_work(live) {
         Some("has been suspended for suspended_hours, and does not end")
     } else if has_passed(live.starts_at()) {
         Some("has reached its start time, and does not start")

@@ -159,11 +159,23 @@ impl LiveRequests {
     }
 
     /// Returns the suspended requests that have waited longer than `wait_max` for a new owner. If `wait_max` is
-    /// `None`, they may wait for ever.
+    /// `None`, they may wait for ever. Leaves out those for which no command can do more.
     pub fn overdue(&self, wait_max: Option<Duration>, now: Timestamp) -> impl Iterator<Item = RequestId> {
         let suspended = self.in_state(RequestState::Suspended);
         let overdue = move |max| suspended.filter(move |live| live.progress.is_overdue(max, now));
-        wait_max.map(overdue).into_iter().flatten().map(LiveRequest::id)
+        let all = wait_max.map(overdue).into_iter().flatten();
+        all.filter(|live| !self.awaits_stopped_work(live)).map(LiveRequest::id)
+    }
+
+    /// Whether a request and all its descendants are stopped, and it waits for a try or a child to end.
+    pub fn awaits_stopped_work(&self, live: &LiveRequest) -> bool {
+        let has_work = live.tally().running > 0 || self.children(live.id()).next().is_some();
+        has_work && self.is_stopped_with_descendants(live)
+    }
+
+    fn is_stopped_with_descendants(&self, live: &LiveRequest) -> bool {
+        live.progress.stopped_at.is_some()
+            && self.children(live.id()).all(|child| self.is_stopped_with_descendants(child))
     }
 }
 
