@@ -28,7 +28,7 @@ use std::{
     },
 };
 
-use capstan_model::machine::command;
+use capstan_model::{ids::NodeId, machine::command};
 use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::{
     handle::ClusterHandle,
@@ -310,6 +310,16 @@ impl World {
     /// Whether the members of the cluster change in this run.
     pub(crate) fn are_members_changing(&self) -> bool {
         self.ground.are_members_changing
+    }
+
+    /// Whether a node has moved together with all others, and the cluster has not yet recorded its new address. Until
+    /// then it finds the others only through its seed.
+    pub(crate) fn depends_on_seed(&self, node: Place) -> bool {
+        let setup = self.machines.machine(node).setup();
+        let state = self.machines.oracle.committed_state();
+        let record = state.nodes.get(&NodeId(node));
+        let is_recorded = record.is_some_and(|record| record.peer_address == setup.endpoint.address);
+        !setup.seeds.is_empty() && !is_recorded
     }
 
     /// Whether some nodes have older binaries in this run.

@@ -30,6 +30,7 @@ use crate::{
     calls::{Answer, Bearer, Call, Calls, index_of},
     net::Net,
     oracle::Oracle,
+    requests::listing::Lifetimes,
     specs_load::marked,
 };
 
@@ -348,7 +349,11 @@ impl AuthClient {
         let body = json!({ "type": marked::GUARDED, "args": { "cmd": "work", "args": words } });
         let call = Call::new(Method::POST, "/api/v1/requests").with_body(body.to_string());
         let answer = self.shared.calls.write(&mut self.rng, &call, bearer).await;
-        if let Answer::Response(response) = answer {
+        let Answer::Response(response) = answer else { return };
+        // Retention may have deleted the request before the call was repeated.
+        let may_be_trimmed = response.status() == StatusCode::NOT_FOUND
+            && self.shared.calls.oracle().with_lifetimes(Lifetimes::any_trimmed);
+        if !may_be_trimmed {
             self.check_status("a start with a token", &response);
         }
     }

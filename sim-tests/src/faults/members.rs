@@ -139,7 +139,7 @@ impl MembersFault {
             Self::Moves(target) => {
                 let node = strike.resolve(target);
                 // The others may not have reached it yet, and would then know no address of any member.
-                if !strike.is_seed(node) {
+                if !strike.is_seed(node) && !strike.world.depends_on_seed(node) {
                     strike.relocate(&[node], None);
                 }
             }

@@ -276,7 +276,9 @@ impl Operator {
         });
         let exists = |voter: Place| machines.net.nodes().any(|place| place == voter);
         let remaining = voters.iter().filter(|voter| **voter != node && exists(**voter));
-        !is_changing && 2 * remaining.count() > voters.len()
+        // The node may be the only one whose new address the others know.
+        let has_unknown_address = voters.iter().any(|voter| self.world.depends_on_seed(*voter));
+        !is_changing && !has_unknown_address && 2 * remaining.count() > voters.len()
     }
 
     /// Sets a random target number of voters, unless a lost machine still waits for its replacement.

@@ -75,8 +75,8 @@ const STACKS: u64 = 0x57ac;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
-/// The same for a cluster that is restored from the middle of a scenario, where no case is left to stop the work. A step
-/// may run for 15 minutes. An update without a node and its revert each wait for ten.
+/// The same after a scenario, whose cases a fault or a restore may have cut short. A step may run for 15 minutes. An
+/// update without a node and its revert each wait for ten.
 const SCENARIO_SETTLED_WITHIN: Duration = Duration::from_mins(25);
 
 /// The tailers of a run, until this is dropped.
@@ -217,7 +217,8 @@ impl Participants<'_> {
             certificate_load::settle(&mut self.pipelines.client(plan.seed)).await;
         }
         secret_load::settle(world).await;
-        settle(world, SETTLED_WITHIN).await;
+        let settled_within = if plan.scenario.is_some() { SCENARIO_SETTLED_WITHIN } else { SETTLED_WITHIN };
+        settle(world, settled_within).await;
         // The clean-up keeps resetting all settings, which would undo the changes of the next two checks.
         drop(cleaning_up);
         log_load::settle(world, plan.seed ^ LOGS).await;
@@ -238,8 +239,6 @@ impl Participants<'_> {
         }
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
-            let settled_within =
-                if plan.scenario.is_some() { SCENARIO_SETTLED_WITHIN } else { SETTLED_WITHIN };
             let history = workload.history();
             self.backups
                 .begin_anew(&plan.backups, seed, &history, self.election_time(), settled_within)
