@@ -117,6 +117,9 @@ const TABLE: &[Group] = &[
         ("stamped-by-wall-clock", "Entries get the time of the leader's wall clock."),
         ("median-without-majority", "Log time jumps to the median of the known clocks, however few they are."),
     ]),
+    (&[Area::Scenarios], &[
+        ("election-delays-timers", "After an election, the time since the last write does not count."),
+    ]),
     // The right to run a job
     (&[Area::Mixed, Area::Claims, Area::Takeovers], &[
         ("stale-report-accepted", "A report is accepted with any try, epoch and owner."),

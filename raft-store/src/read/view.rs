@@ -24,12 +24,17 @@ struct Inner {
     state: State,
     generation: Arc<Generation>,
     health: Health,
-    made: Instant,
+    stamped_at: Instant,
 }
 
 impl View {
-    pub(crate) fn new(state: State, generation: Arc<Generation>, health: Health) -> Self {
-        Self(Arc::new(Inner { state, generation, health, made: Instant::now() }))
+    pub(crate) fn new(
+        state: State,
+        generation: Arc<Generation>,
+        health: Health,
+        stamped_at: Instant,
+    ) -> Self {
+        Self(Arc::new(Inner { state, generation, health, stamped_at }))
     }
 
     pub fn state(&self) -> &State {
@@ -41,9 +46,10 @@ impl View {
         self.0.state.index()
     }
 
-    /// The time since this node applied its last entry, or read it from the disk.
+    /// The time since this node applied the entry that gave the state its log time, or read that state from the disk. An
+    /// election or a change of members does not reset it.
     pub fn age(&self) -> Duration {
-        self.0.made.elapsed()
+        self.0.stamped_at.elapsed()
     }
 
     /// Whether the row existed at the index of this view. Rows are written before their view is published, so
@@ -169,7 +175,7 @@ mod tests {
         }
         let mut state = State::default();
         apply_blank(&mut state, 5, 1);
-        View::new(state, Arc::new(generation), Health::new(Arc::new(Ignored)))
+        View::new(state, Arc::new(generation), Health::new(Arc::new(Ignored)), Instant::now())
     }
 
     #[test]

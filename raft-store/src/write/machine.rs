@@ -67,6 +67,8 @@ pub(crate) struct StateMachine {
     membership: StoredMembership,
     /// Set if the membership changed in the current batch.
     membership_is_unwritten: bool,
+    /// When the last entry with a stamp of log time was applied. Raft's own entries have none.
+    stamped_at: Instant,
     generation: Arc<Generation>,
     parts: MachineParts,
     /// The times of batches, from the decoding to the write.
@@ -111,6 +113,7 @@ impl StateMachine {
             applied: loaded.applied.map(|applied| applied.log_id),
             membership: loaded.membership,
             membership_is_unwritten: false,
+            stamped_at: Instant::now(),
             generation,
             parts,
             apply_seconds: metrics::histogram!(APPLY_SECONDS),
@@ -137,7 +140,9 @@ impl StateMachine {
     }
 
     pub(crate) fn view(&self) -> View {
-        View::new(self.state.clone(), Arc::clone(&self.generation), self.parts.health.clone())
+        let stamped_at =
+            if capstan_model::mutant!("election-delays-timers") { Instant::now() } else { self.stamped_at };
+        View::new(self.state.clone(), Arc::clone(&self.generation), self.parts.health.clone(), stamped_at)
     }
 
     /// Whether applying these entries may take long enough to delay heartbeats, because either the entries or the
@@ -209,6 +214,7 @@ impl StateMachine {
                 let commands = self.decode_entry(index, &data.0)?;
                 let version_before = self.state.version();
                 let outcome = apply(&mut self.state, index, &commands);
+                self.stamped_at = Instant::now();
                 let version = self.state.version();
                 if version != version_before {
                     batch.put(

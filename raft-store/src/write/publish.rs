@@ -200,7 +200,9 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(VolatileDisk::default());
         let generation = Arc::new(generation::open(&disk, GenerationPointer::Nothing).unwrap());
         let health = Health::new(Arc::new(Ignored));
-        let view = || View::new(State::default(), Arc::clone(&generation), health.clone());
+        let view = || {
+            View::new(State::default(), Arc::clone(&generation), health.clone(), tokio::time::Instant::now())
+        };
         let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
         let publisher = Publisher::new(view(), Arc::new(Outbox::new(incarnation)));
         let mut all = publisher.watch();

@@ -111,7 +111,7 @@ impl World {
             state,
             timing: self.timing().clone(),
             voters,
-            // The leader estimates log time from the time since its last entry, less 2 %.
+            // The leader estimates log time from the time since its last stamp, less 2 %.
             log_time: view.state().log_time().after(view.age().mul_f64(0.98)),
             has_leapt,
             wall: self.common_wall_clock(),
