@@ -124,8 +124,9 @@ struct Inner {
     distrusted: BTreeSet<Place>,
     /// Pairs of incarnations that have exchanged a hello.
     introduced: BTreeSet<(u64, u64)>,
-    /// Pairs of incarnations of which the second got a message that its old binary cannot read.
-    got_unreadable: BTreeSet<(u64, u64)>,
+    /// Pairs of incarnations of which the second got a message that its old binary cannot read, each with the number of
+    /// the newest call at that time.
+    got_unreadable: BTreeMap<(u64, u64), u64>,
     /// When a call or bytes of each node last reached a server.
     heard: LastHeard,
     next_call: u64,
@@ -195,7 +196,7 @@ impl Net {
             pipes: Pipes::default(),
             distrusted: BTreeSet::new(),
             introduced: BTreeSet::new(),
-            got_unreadable: BTreeSet::new(),
+            got_unreadable: BTreeMap::new(),
             heard: LastHeard::new(),
             next_call: 0,
             authorization: None,

@@ -11,8 +11,17 @@ use crate::{lock_load, oracle::Observation, processes::Process};
 #[derive(Default)]
 pub(crate) struct LocksExclude {
     claims: Claims,
-    running: BTreeMap<TryKey, (String, Process)>,
+    running: BTreeMap<TryKey, Holder>,
     lease_faults: LeaseFaults,
+}
+
+/// A process that runs under a lock.
+#[derive(Debug)]
+struct Holder {
+    lock: String,
+    /// The number of holders that its own spec allows.
+    max: u32,
+    process: Process,
 }
 
 impl Invariant for LocksExclude {
@@ -42,11 +51,14 @@ impl Invariant for LocksExclude {
                 else {
                     return Ok(());
                 };
-                self.running.insert(key, (lock.clone(), (*process).clone()));
-                let holders = self.running.values().filter(|(held, _)| *held == lock);
-                let unexcused: Vec<_> =
-                    holders.filter(|(_, holder)| !excused(self.lease_faults.may_affect(holder))).collect();
-                if unexcused.len() > max as usize {
+                self.running.insert(key, Holder { lock: lock.clone(), max, process: (*process).clone() });
+                let holders = self.running.values().filter(|holder| holder.lock == lock);
+                let unexcused: Vec<_> = holders
+                    .filter(|holder| !excused(self.lease_faults.may_affect(&holder.process)))
+                    .collect();
+                // The last job to get the lock has obeyed its own `max`, and need not be the last to start.
+                let allowed = unexcused.iter().map(|holder| holder.max).max().unwrap_or(max);
+                if unexcused.len() > allowed as usize {
                     return Err(format!("{process} starts, and these run: {unexcused:?}"));
                 }
             }

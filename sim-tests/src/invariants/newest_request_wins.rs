@@ -3,7 +3,9 @@
 use capstan_invariants::verdicts::judged;
 use capstan_model::{
     machine::state::State,
-    requests::{event::WorkflowEvent, placement::supersede::Supersede, request::LiveRequest},
+    requests::{
+        event::WorkflowEvent, placement::supersede::Supersede, request::LiveRequest, steps::FrameShape,
+    },
 };
 
 use super::Invariant;
@@ -37,10 +39,13 @@ impl Invariant for NewestRequestWins {
             let Some(mode) = limit.supersede else { continue };
             judged();
             let should_be_superseded = |old: &&LiveRequest| {
-                // The `finally` of a request that has done its work goes on.
-                let may_stop_running = mode == Supersede::Running && old.tally().complete <= 1;
+                // The `finally` of a request that has done its work goes on, also in a retry that has yet to start.
+                let has_done_work = old.tally().complete > 1;
+                let is_in_finally = has_done_work && has_finally(old);
+                let may_stop_running = mode == Supersede::Running && !has_done_work;
+                let may_stop_waiting = old.progress.started_at.is_none() && !is_in_finally;
                 let is_rival = old.policy.limit.as_ref().is_some_and(|own| own.name == limit.name);
-                let can_be_superseded = may_stop_running || old.progress.started_at.is_none();
+                let can_be_superseded = may_stop_running || may_stop_waiting;
                 is_rival && is_newer(new, old) && can_be_superseded
             };
             if let Some(old) = contenders(after).find(should_be_superseded) {
@@ -59,6 +64,10 @@ impl Invariant for NewestRequestWins {
 fn contenders(state: &State) -> impl Iterator<Item = &LiveRequest> {
     let all = state.requests.iter().map(|live| -> &LiveRequest { live });
     all.filter(|live| live.progress.stopped_at.is_none() && !live.control.is_closing)
+}
+
+fn has_finally(live: &LiveRequest) -> bool {
+    live.policy.frame.as_ref().is_some_and(|frame| frame.shape == FrameShape::Guarded)
 }
 
 /// A retry has the age of its original, and a child that of its root.

@@ -122,10 +122,11 @@ impl Net {
         {
             let inner = &mut *self.lock();
             if let Err(found) = old_readers::check_request(&request, &arrived.bytes, receiver_version) {
-                // A message may have been queued before the hello showed that the node went back to its old
+                // Messages may have been queued before the hello showed that the node went back to its old
                 // program, which then closes the connection.
-                let is_first_time = inner.got_unreadable.insert((from_incarnation, incarnation_no));
-                if !is_first_time {
+                let pair = (from_incarnation, incarnation_no);
+                let last_queued = *inner.got_unreadable.entry(pair).or_insert(inner.next_call);
+                if call > last_queued {
                     self.oracle.violated(
                         READABLE,
                         format!("node {from} sent {request:?} to node {to} again: {found}"),
