@@ -12,6 +12,7 @@ use capstan_model::{
         job::{JobPhase, takes_slot},
         placement::adoption::DetachedWork,
         request::{LiveRequest, RequestState},
+        spec::Wait,
     },
     time::Timestamp,
 };
@@ -95,7 +96,7 @@ fn has_able_server(conditions: &Conditions, live: &LiveRequest) -> bool {
 
 /// The whole wait of a job that is between two tries.
 fn retry_wait(live: &LiveRequest, place: JobPlace) -> Duration {
-    let first = live.chain().job(place).retry_wait.as_ref().map_or(Duration::ZERO, |wait| wait.duration());
+    let first = live.chain().job(place).retry_wait.as_ref().map_or(Duration::ZERO, Wait::duration);
     let earlier_waits = live.job_at(place).tries_failed.saturating_sub(1);
     let backoff = live.policy.jobs.get(&place).and_then(|policy| policy.backoff.as_ref());
     backoff.map_or(first, |backoff| backoff.wait_after(first, earlier_waits))
