@@ -16,6 +16,7 @@ use capstan_model::{
         lrp::{
             actual::{ActualRecord, InstancePhase},
             guid::ProcessGuid,
+            network_policy::has_own_network,
         },
         volumes::instance,
     },
@@ -128,12 +129,17 @@ fn on_replaced_nodes(state: &State) -> impl Iterator<Item = &str> {
 /// The LRPs with a container that has started without a filter.
 fn without_filter(state: &State) -> impl Iterator<Item = &ProcessGuid> {
     let lacks_filter = |actual: &ActualRecord| match &actual.phase {
-        InstancePhase::Running { net, .. } => net.tunnel_port.is_some() && !net.has_filter,
+        InstancePhase::Running { net, .. } => !net.has_filter,
         _ => false,
     };
-    let groups = state.lrps.groups();
-    let lacking = groups.filter(move |(_, group)| group.records().any(|(_, actual)| lacks_filter(actual)));
-    lacking.map(|(key, _)| &key.guid)
+    let containers = state
+        .lrps
+        .all_desired()
+        .filter(|lrp| has_own_network(&lrp.definition.rootfs, &lrp.definition.sandbox));
+    containers.map(|lrp| &lrp.guid).filter(move |guid| {
+        let mut records = state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
+        records.any(|(_, actual)| lacks_filter(actual))
+    })
 }
 
 /// Returns the problems of the cluster that faults have left, and that the doctor must report. The clock counts as
