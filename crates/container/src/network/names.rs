@@ -248,7 +248,7 @@ impl Names {
         has_port_without_address || awaits_next_instance
     }
 
-    /// The addresses whose connections have to pass through [`super::tunnel_port::call`].
+    /// The addresses whose connections have to pass through [`super::tunnel_port::relay_call`].
     pub(super) fn relayed(&self) -> BTreeSet<Ipv4Addr> {
         let mut relayed = BTreeSet::new();
         for (address, lookup) in &self.lookups {

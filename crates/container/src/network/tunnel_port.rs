@@ -4,7 +4,7 @@
 //! 16 bytes of the token and a port in two bytes, big-endian. The tunnel port connects to that port and sends
 //! [`CONNECTED`], or it resets the connection. Launchers of different releases call each other, so this never changes.
 //!
-//! Members with addresses ask only for a [tunnel](super::tunnel). Those that started before cluster version 5 have none.
+//! Members with addresses ask only for a [tunnel]. Those that started before cluster version 5 have none.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 

@@ -16,7 +16,7 @@ pub fn of_lrp(manifest: &LrpManifest) -> String {
     of_extended_lrp(&manifest.clone().into())
 }
 
-/// Prints the file for `capstan lrp apply`, including the fields of [`Extras`](crate::Extras).
+/// Prints the file for `capstan lrp apply`, including the fields of [`Extras`].
 pub fn of_extended_lrp(manifest: &Extended<LrpManifest>) -> String {
     let mut manifest = manifest.clone();
     // The cluster sets this number in a system LRP.

@@ -191,7 +191,7 @@ impl Cell {
         }
     }
 
-    /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering_indexes`].
+    /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering`].
     fn lingering_indexes(&self) -> BTreeSet<ActualKey> {
         let with_volumes = self.held.iter().filter(|(_, held_unit)| {
             held_unit.bindings.as_ref().is_some_and(|bindings| !bindings.volumes.is_empty())

@@ -19,7 +19,7 @@ pub enum TaskCommand {
         /// The incarnation that received the task.
         cell: Incarnation,
         outcome: TaskResult,
-        /// Tells the task from a later one with the same guid. Set from [`versions::V4`] on.
+        /// Tells the task from a later one with the same guid. Set from [`crate::machine::versions::V4`] on.
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         created_at: Option<Timestamp>,
     },
