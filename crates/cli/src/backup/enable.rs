@@ -26,7 +26,10 @@ const PASSWORD_CHARS: usize = 32;
 #[derive(Debug, clap::Args)]
 pub struct Enable {
     /// Repository of restic, such as s3:https://s3.example.com/BUCKET [default: the present one]
-    #[allow(rustdoc::bare_urls, reason = "this is the text of `--help`, which would print the brackets of a link")]
+    #[allow(
+        rustdoc::bare_urls,
+        reason = "this is the text of `--help`, which would print the brackets of a link"
+    )]
     repository: Option<String>,
     /// Interval of backups [default: 1h, or the present one]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
