@@ -275,7 +275,7 @@ impl State {
         self.requests.owned_count(incarnation) > 0
             || self.requests.is_host(incarnation)
             || self.adoption(incarnation) == Some(Adoption::Required)
-            || self.workspaces_of(incarnation).next().is_some()
+            || self.keeps_workspaces(incarnation)
             || hosts_processes(incarnation)
             || announced_cell.is_some_and(hosts_processes)
     }

@@ -8,11 +8,11 @@ use capstan_model::{
         members::{InvitationId, KeyHash},
         workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
     },
-    ids::NodeId,
+    ids::{GuardianId, NodeId},
     machine::{
         command::{Command, NodeJoined},
         rejection::Rejection,
-        versions::{V4, V5, V6},
+        versions::{V4, V5, V6, V7},
     },
     processes::{
         lrp::isolation::Limit,
@@ -27,6 +27,7 @@ use capstan_model::{
         command::TryEnd,
         job::CONTAINER_JOB,
         json::{JsonMap, JsonText},
+        placement::adoption::AdoptionCommand,
         steps::{CONTAINER, RUN},
     },
 };
@@ -245,6 +246,35 @@ fn a_step_prefers_an_idle_worker_to_a_server() {
     complete(&mut world, "a");
     complete(&mut world, "b");
     assert_eq!(running(&world), format!("c@{worker}"));
+}
+
+#[test]
+fn a_request_that_awaits_an_approval_does_not_keep_a_lost_worker_in_the_cluster() {
+    for version in [V6, V7] {
+        let mut world = World::new();
+        world.raise(version);
+        world.join(2, 9);
+        let node = NodeId(add_worker(&mut world, version));
+        let worker = incarnation(node.0, 1);
+        let guardian = Some(GuardianId(worker));
+        world.apply(Command::Adoption(AdoptionCommand::Adopt { incarnation: worker, guardian })).unwrap();
+        start(&mut world, 1, "where: {name: w}\nworkspace: true\nsteps: {a: x, b: {approve: ok}, c: x}");
+        complete(&mut world, "a");
+        let is_kept = |world: &mut World| {
+            world.apply(Command::Workers(WorkersCommand::Forget)).unwrap();
+            world.state().workers.get(node).is_some()
+        };
+
+        let remove = WorkersCommand::Remove { node, revoke: true, lose_volumes: false };
+        world.apply(Command::Workers(remove)).unwrap();
+        world.apply(Command::NodeLost { incarnation: worker, term: 0 }).unwrap();
+        assert!(is_kept(&mut world), "the workspace has not expired in version {version}");
+
+        let workspace = world.state().detached().pop_first().unwrap();
+        world.apply(Command::Adoption(AdoptionCommand::Expire(workspace))).unwrap();
+        assert_eq!(is_kept(&mut world), version == V6, "version {version}");
+        assert!(world.state().requests.get(&request(1)).is_some());
+    }
 }
 
 #[test]

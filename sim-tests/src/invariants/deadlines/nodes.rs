@@ -9,7 +9,7 @@ use capstan_model::{
         workers::Worker,
     },
     ids::{Incarnation, NodeId},
-    machine::state::State,
+    machine::{state::State, versions},
     requests::placement::adoption::Adoption,
 };
 
@@ -117,10 +117,19 @@ fn worker_duty(conditions: &Conditions, node: NodeId, worker: &Worker) -> Option
 /// Whether a worker has steps, workspaces, instances or tasks, or still has to adopt the work of an earlier
 /// incarnation.
 fn has_work(state: &State, worker: Incarnation) -> bool {
-    let has_steps = state.requests.is_host(worker) || state.workspaces_of(worker).next().is_some();
+    let has_steps = state.requests.is_host(worker) || has_workspaces(state, worker);
     let mut cells = state.lrps.cell_on(worker.node).map(|cell| cell.incarnation).into_iter().chain([worker]);
     let has_units = cells.any(|cell| state.used(cell).containers > 0);
     has_steps || has_units || state.adoption(worker) == Some(Adoption::Required)
+}
+
+/// From version 7 on, the workspaces of a lost worker count only while the cluster waits for its return.
+fn has_workspaces(state: &State, worker: Incarnation) -> bool {
+    let is_lost = state.record(worker.node).is_some_and(|record| record.lost);
+    if is_lost && state.allows(versions::V7) {
+        return state.detached().iter().any(|work| work.host == worker);
+    }
+    state.workspaces_of(worker).next().is_some()
 }
 
 /// Returns a duty if a voter is unreachable and a learner could take its vote. There is none during a change of voters,

@@ -150,13 +150,26 @@ impl State {
         ))
     }
 
-    /// The tries and workspaces of an ended host, with their grace periods. A workspace outlasts its tries.
-    fn detached_graces(&self, host: Incarnation) -> BTreeMap<(RequestId, HostOf), Duration> {
-        let survives = |request: &RequestId| {
+    /// Whether a host has a workspace that a step may still use. A request names a lost workspace until it ends, which
+    /// may take days if it awaits an approval. Before version 7, such a workspace counts too.
+    pub(crate) fn keeps_workspaces(&self, host: Incarnation) -> bool {
+        if ownership::is_current(self, host) || !self.allows(versions::V7) {
+            return self.workspaces_of(host).next().is_some();
+        }
+        self.surviving_workspaces(host).next().is_some()
+    }
+
+    /// The requests whose workspaces outlive a host, until they are adopted or expire.
+    fn surviving_workspaces(&self, host: Incarnation) -> impl Iterator<Item = RequestId> {
+        self.workspaces_of(host).filter(|request| {
             let row = self.requests.get(request).and_then(|live| live.hosts.get(&HostOf::Workspace));
             row.is_some_and(|row| row.survives)
-        };
-        let workspaces = self.workspaces_of(host).filter(survives);
+        })
+    }
+
+    /// The tries and workspaces of an ended host, with their grace periods. A workspace outlasts its tries.
+    fn detached_graces(&self, host: Incarnation) -> BTreeMap<(RequestId, HostOf), Duration> {
+        let workspaces = self.surviving_workspaces(host);
         let mut graces: BTreeMap<_, _> =
             workspaces.map(|id| ((id, HostOf::Workspace), GRACE_DEFAULT)).collect();
 
