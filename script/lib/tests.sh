@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The checks of script/test, one function for each. checks.sh sources this file.
 
+# How much CPU time each test of `sim` may use.
+SIM_TEST_CPU_SECONDS=1200
 # How long `sweep` runs random seeds.
 SIM_SWEEP=1h
 # How many seeds `sweep` runs twice to compare their events.
@@ -72,8 +74,10 @@ check_slow() {
   run_tests "${TEST_BUILD[@]}" --run-ignored only
 }
 
+# At idle priority, a simulation may get no core for many minutes. So its CPU time tells whether it hangs.
 check_sim() {
-  run_tests "${OPTIMISED[@]}" --workspace --test simulations
+  local limit="target.'cfg(unix)'.runner = ['prlimit', '--core=0', '--cpu=$SIM_TEST_CPU_SECONDS']"
+  run_tests "${OPTIMISED[@]}" --config "$limit" --profile sim --workspace --test simulations
 }
 
 # These are the members of the workspace that are not default members.
