@@ -100,7 +100,8 @@ pub(crate) async fn edit_lrp_with_routes(
 
         // Send the routes and the count only if they have changed. An edit may only remove routes, so count them.
         let routes = if routes.len() == current.manifest.routes.len() { None } else { Some(routes) };
-        // An undo restores only the services whose count a release has set. That includes the count from before a `stop`.
+        // The undo of a release restores only the counts that the release has sent. A stopped service keeps its count in
+        // the marker, so a change there must send the count too.
         let keeps_count = count == current.manifest.instances && marker.stopped == old_marker.stopped;
         let instances = if keeps_count { None } else { Some(count) };
         if marker == old_marker && instances.is_none() && routes.is_none() {
