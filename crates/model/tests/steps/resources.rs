@@ -24,7 +24,7 @@ use capstan_model::{
     },
     requests::{
         archive,
-        command::TryEnd,
+        command::{DecideApproval, TryEnd},
         job::CONTAINER_JOB,
         json::{JsonMap, JsonText},
         placement::adoption::AdoptionCommand,
@@ -59,6 +59,22 @@ fn start(world: &mut World, number: u8, file: &str) {
 fn complete(world: &mut World, step: &str) {
     let id = world.running().find(|running| *running.spec.name == *step).unwrap().id;
     world.end(id, TryEnd::Complete, &JsonMap::new()).unwrap();
+    world.prepare_tries();
+}
+
+/// Approves the step for which request 1 waits.
+fn approve(world: &mut World) {
+    let live = world.state().requests.get(&request(1)).unwrap();
+    let awaited = live.awaiting().next().unwrap();
+    let decision = DecideApproval {
+        request: request(1),
+        job: awaited.spec.id,
+        try_no: awaited.try_no,
+        approved: true,
+        by: "ann".into(),
+        comment: "".into(),
+    };
+    world.apply(Command::DecideApproval(decision)).unwrap();
     world.prepare_tries();
 }
 
@@ -273,7 +289,11 @@ fn a_request_that_awaits_an_approval_does_not_keep_a_lost_worker_in_the_cluster(
         let workspace = world.state().detached().pop_first().unwrap();
         world.apply(Command::Adoption(AdoptionCommand::Expire(workspace))).unwrap();
         assert_eq!(is_kept(&mut world), version == V6, "version {version}");
-        assert!(world.state().requests.get(&request(1)).is_some());
+
+        approve(&mut world);
+        let logs = archive::job_logs(&world.rows(), request(1)).unwrap();
+        let error = &logs.iter().find(|log| *log.name == *"c").unwrap().error;
+        assert!(error.starts_with("the workspace was lost with its node"), "version {version}: {error}");
     }
 }
 
