@@ -61,16 +61,17 @@ require_packages() {
 }
 
 # Runs the table of the installed cluster in a virtual machine. Its cgroups have controllers, whatever this machine has.
-# Emulation is too slow for rows side by side.
+# LANES rows run side by side. The default is one, because emulation is slow.
 check_guest() {
   require_packages
   prepare_containers
-  local suite files
+  local suite files rows
   suite=$(cargo_here test "${OPTIMISED[@]}" --test installed --no-run --message-format json |
     sed -n '\|"src_path":"[^"]*/node/tests/installed/main.rs"| s/.*"executable":"\([^"]*\)".*/\1/p')
   mapfile -t files < <(find "$ROOT" -mindepth 1 -maxdepth 1 ! -name target ! -name .git)
+  rows="$ROOT/node/tests/installed/pull-images $suite --test-threads=${LANES-1} ${ROWS-}"
   in_guest "${CONTAINER_PROGRAMS[*]#*:} dpkg-dev jq python3 git pebble openssl procps" \
-    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES $ROOT/script/cluster $suite --test-threads=${LANES-1} ${ROWS-}" \
+    "XDG_CACHE_HOME=${CACHE%/*} CAPSTAN_PACKAGES=$PACKAGES $ROOT/script/cluster $rows" \
     "${files[@]}" "$PACKAGES" "$suite" "$CACHE"/{debian,images}
 }
 
