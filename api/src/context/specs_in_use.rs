@@ -2,7 +2,7 @@
 //!
 //! Building [`Specs`] from files takes long, so the result is kept until the version changes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use capstan_model::{
     machine::state::State,
@@ -12,16 +12,19 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::runtime;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::{
     context::ports::Workflows,
     http::error::{ApiError, ArchiveError, InputError, SpecsError},
 };
 
+type Built = Mutex<Option<(SpecsId, Arc<Specs>)>>;
+
 /// Caches the request specs of the version that was built last.
 #[derive(Default)]
 pub struct SpecsInUse {
-    built: Mutex<Option<(SpecsId, Arc<Specs>)>>,
+    built: Arc<Built>,
     /// Held during a build. After a push, many calls miss the cache at once.
     building: Arc<tokio::sync::Mutex<()>>,
 }
@@ -76,29 +79,70 @@ impl SpecsInUse {
 
         let files: Vec<_> =
             state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
-        let (built, _build_lock) =
-            runtime::spawn_blocking(move || (capstan_formats::spec::load(files), build_lock))
-                .await
-                .map_err(ArchiveError::Task)?;
-        let specs = Arc::new(built.map_err(|findings| {
-            let first = findings.iter().find(|finding| finding.is_error());
-            let reason = first.map(ToString::to_string).unwrap_or_default();
-            SpecsError::Unusable { version: version.id, reason }
-        })?);
-        *self.lock() = Some((version.id, Arc::clone(&specs)));
-        Ok(specs)
+        self.build(version.id, files, build_lock).await
+    }
+
+    /// Parses the files on another thread, which also fills the cache. So a build that outlasts its caller serves the next.
+    async fn build(
+        &self,
+        version: SpecsId,
+        files: Vec<(Arc<str>, Arc<str>)>,
+        build_lock: OwnedMutexGuard<()>,
+    ) -> Result<Arc<Specs>, SpecsError> {
+        let built = Arc::clone(&self.built);
+        let build = move || {
+            let specs = capstan_formats::spec::load(files).map_err(|findings| {
+                let first = findings.iter().find(|finding| finding.is_error());
+                let reason = first.map(ToString::to_string).unwrap_or_default();
+                SpecsError::Unusable { version, reason }
+            })?;
+            let specs = Arc::new(specs);
+            *lock(&built) = Some((version, Arc::clone(&specs)));
+            drop(build_lock);
+            Ok(specs)
+        };
+        runtime::spawn_blocking(build).await.map_err(ArchiveError::Task)?
     }
 
     fn cached(&self, version: SpecsId) -> Option<Arc<Specs>> {
-        self.lock().as_ref().filter(|(id, _)| is_current(*id, version)).map(|(_, specs)| Arc::clone(specs))
+        lock(&self.built)
+            .as_ref()
+            .filter(|(id, _)| is_current(*id, version))
+            .map(|(_, specs)| Arc::clone(specs))
     }
+}
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SpecsId, Arc<Specs>)>> {
-        self.built.lock().expect("no holder of this lock panics")
-    }
+fn lock(built: &Built) -> MutexGuard<'_, Option<(SpecsId, Arc<Specs>)>> {
+    built.lock().expect("no holder of this lock panics")
 }
 
 fn is_current(id: SpecsId, current: SpecsId) -> bool {
     capstan_model::mutant!("specs-in-use-not-compared", return true);
     id == current
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_build_fills_the_cache_after_its_caller_has_given_up() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let _entered = runtime.enter();
+        let in_use = SpecsInUse::default();
+        let version = SpecsId([1; 32]);
+        let files = vec![("greet.yaml".into(), "steps: {greet: echo hello}".into())];
+        // The build cannot start while this task occupies the only thread.
+        let (release, released) = std::sync::mpsc::channel();
+        runtime.spawn_blocking(move || released.recv());
+
+        let build_lock = Arc::clone(&in_use.building).blocking_lock_owned();
+        assert!(in_use.build(version, files, build_lock).now_or_never().is_none());
+        release.send(()).unwrap();
+
+        let _build_lock = in_use.building.blocking_lock();
+        assert!(in_use.cached(version).is_some());
+    }
 }
