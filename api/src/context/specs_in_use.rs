@@ -19,15 +19,37 @@ use crate::{
     http::error::{ApiError, ArchiveError, InputError, SpecsError},
 };
 
-type Built = Mutex<Option<(SpecsId, Arc<Specs>)>>;
-
 /// Caches the request specs of the version that was built last.
 #[derive(Default)]
 pub struct SpecsInUse {
-    built: Arc<Built>,
+    built: Arc<Mutex<Option<Built>>>,
     /// Held during a build. After a push, many calls miss the cache at once.
     building: Arc<tokio::sync::Mutex<()>>,
 }
+
+/// The result of parsing the files of a version.
+struct Built {
+    version: SpecsId,
+    /// The specs, or the first error in their files.
+    specs: Result<Arc<Specs>, String>,
+}
+
+impl Built {
+    fn parse(version: SpecsId, files: Files) -> Self {
+        let specs = capstan_formats::spec::load(files).map(Arc::new).map_err(|findings| {
+            let first = findings.iter().find(|finding| finding.is_error());
+            first.map(ToString::to_string).unwrap_or_default()
+        });
+        Self { version, specs }
+    }
+
+    fn result(&self) -> Result<Arc<Specs>, SpecsError> {
+        self.specs.clone().map_err(|reason| SpecsError::Unusable { version: self.version, reason })
+    }
+}
+
+/// The path and the text of each file.
+type Files = Vec<(Arc<str>, Arc<str>)>;
 
 /// The workflow specs from which requests are built, with the id of their version.
 pub(crate) struct VersionedSpecs {
@@ -68,17 +90,16 @@ impl SpecsInUse {
 
     /// Returns the specs of a version from the cache, or parses its files on another thread and caches the result.
     async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, SpecsError> {
-        if let Some(specs) = self.cached(version.id) {
-            return Ok(specs);
+        if let Some(result) = self.cached(version.id) {
+            return result;
         }
         let build_lock = Arc::clone(&self.building).lock_owned().await;
         // The previous holder of the lock may have built this version.
-        if let Some(specs) = self.cached(version.id) {
-            return Ok(specs);
+        if let Some(result) = self.cached(version.id) {
+            return result;
         }
 
-        let files: Vec<_> =
-            state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
+        let files = state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
         self.build(version.id, files, build_lock).await
     }
 
@@ -86,34 +107,27 @@ impl SpecsInUse {
     async fn build(
         &self,
         version: SpecsId,
-        files: Vec<(Arc<str>, Arc<str>)>,
+        files: Files,
         build_lock: OwnedMutexGuard<()>,
     ) -> Result<Arc<Specs>, SpecsError> {
-        let built = Arc::clone(&self.built);
+        let cache = Arc::clone(&self.built);
         let build = move || {
-            let specs = capstan_formats::spec::load(files).map_err(|findings| {
-                let first = findings.iter().find(|finding| finding.is_error());
-                let reason = first.map(ToString::to_string).unwrap_or_default();
-                SpecsError::Unusable { version, reason }
-            })?;
-            let specs = Arc::new(specs);
-            *lock(&built) = Some((version, Arc::clone(&specs)));
+            let built = Built::parse(version, files);
+            let result = built.result();
+            *lock(&cache) = Some(built);
             drop(build_lock);
-            Ok(specs)
+            result
         };
         runtime::spawn_blocking(build).await.map_err(ArchiveError::Task)?
     }
 
-    fn cached(&self, version: SpecsId) -> Option<Arc<Specs>> {
-        lock(&self.built)
-            .as_ref()
-            .filter(|(id, _)| is_current(*id, version))
-            .map(|(_, specs)| Arc::clone(specs))
+    fn cached(&self, version: SpecsId) -> Option<Result<Arc<Specs>, SpecsError>> {
+        lock(&self.built).as_ref().filter(|built| is_current(built.version, version)).map(Built::result)
     }
 }
 
-fn lock(built: &Built) -> MutexGuard<'_, Option<(SpecsId, Arc<Specs>)>> {
-    built.lock().expect("no holder of this lock panics")
+fn lock(cache: &Mutex<Option<Built>>) -> MutexGuard<'_, Option<Built>> {
+    cache.lock().expect("no holder of this lock panics")
 }
 
 fn is_current(id: SpecsId, current: SpecsId) -> bool {
@@ -127,13 +141,13 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_build_fills_the_cache_after_its_caller_has_given_up() {
+    /// Starts the build of one file, drops its caller, and returns what the cache has after the build.
+    fn cached_after_abandoned_build(text: &str) -> Option<Result<Arc<Specs>, SpecsError>> {
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         let _entered = runtime.enter();
         let in_use = SpecsInUse::default();
         let version = SpecsId([1; 32]);
-        let files = vec![("greet.yaml".into(), "steps: {greet: echo hello}".into())];
+        let files = vec![("greet.yaml".into(), text.into())];
         // The build cannot start while this task occupies the only thread.
         let (release, released) = std::sync::mpsc::channel();
         runtime.spawn_blocking(move || released.recv());
@@ -143,6 +157,18 @@ mod tests {
         release.send(()).unwrap();
 
         let _build_lock = in_use.building.blocking_lock();
-        assert!(in_use.cached(version).is_some());
+        in_use.cached(version)
+    }
+
+    #[test]
+    fn a_build_fills_the_cache_after_its_caller_has_given_up() {
+        let cached = cached_after_abandoned_build("steps: {greet: echo hello}");
+        assert!(matches!(cached, Some(Ok(_))));
+    }
+
+    #[test]
+    fn the_error_of_a_build_is_cached_too() {
+        let cached = cached_after_abandoned_build("steps: [");
+        assert!(matches!(cached, Some(Err(SpecsError::Unusable { .. }))));
     }
 }
